@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from dra_testing.objects import pods
+from dra_testing.objects import builders, pods
 from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
@@ -44,8 +44,8 @@ class NodeDriver:
             f"--cdi-dir={node.cdi_dir}",
         ]
         stack.enter_context(Program(arguments, log, program=program))
-        cluster.api("POST", f"{_API}/deviceclasses", pods.device_class(self._name, self._name))
-        template = pods.template(self._name, pods.request("gpu", self._name))
+        cluster.api("POST", f"{_API}/deviceclasses", builders.device_class(self._name, self._name))
+        template = builders.template(self._name, builders.request("gpu", self._name))
         cluster.api("POST", f"{_API}/namespaces/default/resourceclaimtemplates", template)
         # The first pod also waits for the registration and the slice.
         self.seconds_until_running(1)
@@ -61,7 +61,7 @@ class NodeDriver:
                 name = f"{self._name}-{next(self._numbers)}"
                 claims = {"gpu": {"resourceClaimTemplateName": self._name}}
                 created[name] = time.monotonic()
-                self._cluster.api("POST", _PODS, pods.pod(name, claims, {"a": ["gpu"]}))
+                self._cluster.api("POST", _PODS, pods.sleeping_pod(name, claims, {"a": ["gpu"]}))
             while len(seconds) < count:
                 pod = json.loads(events.readline())["object"]
                 name = pod["metadata"]["name"]

@@ -12,8 +12,14 @@ from dra_testing.driver.slice_watcher import slices_of
 from dra_testing.e2e import advice
 from dra_testing.e2e.advice import TIMEOUT, Deployment, Doctor, shell, user_of
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import claim, device_class, request, template
-from dra_testing.programs.command_line import resource, resource_slice
+from dra_testing.objects.builders import (
+    claim,
+    device_class,
+    request,
+    resource,
+    resource_slice,
+    template,
+)
 from testcluster.errors import ClusterError
 from testcluster.fixtures import running
 from testcluster.polling import wait_for

@@ -11,8 +11,8 @@ from dra_testing.e2e import advice
 from dra_testing.e2e.advice import TIMEOUT, Deployment, Doctor, shell
 from dra_testing.e2e.namespace import Namespace
 from dra_testing.host.device_plugin import DevicePlugin
-from dra_testing.objects.pods import claim, device_class, pod, request, template
-from dra_testing.programs.command_line import resource_slice
+from dra_testing.objects.builders import claim, device_class, request, resource_slice, template
+from dra_testing.objects.pods import sleeping_pod
 from testcluster import helm
 from testcluster.fixtures import running
 from testcluster.installation import NAMESPACE
@@ -151,7 +151,7 @@ def test_the_workloads_of_a_removed_plugin_get_the_devices_of_the_driver(
     start()
     plugin = DevicePlugin(cluster.node.device_plugins, "nvidia.com/gpu", "/dev/fuse")
     request.addfinalizer(plugin.stop)
-    user = pod("legacy", {}, {"a": []})
+    user = sleeping_pod("legacy", {}, {"a": []})
     user["spec"]["containers"][0]["resources"] = {"limits": {"nvidia.com/gpu": 1}}
     wait_for("the plugin's resource", lambda: allocatable(cluster) == "1", TIMEOUT)
     team.apply(user)

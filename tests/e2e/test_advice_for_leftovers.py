@@ -13,9 +13,10 @@ from dra_sandbox import pytest_plugin
 from dra_testing.driver.node_folders import GPU
 from dra_testing.e2e import advice
 from dra_testing.e2e.advice import TIMEOUT, Doctor, user_of
-from dra_testing.objects.pods import claim, device_class, pod, request
+from dra_testing.objects.builders import claim, device_class, request, resource, resource_slice
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.operator.operator_process import REPAIR_FLAGS
-from dra_testing.programs.command_line import dra, resource, resource_slice
+from dra_testing.programs.command_line import dra
 from testcluster.api import Api
 from testcluster.polling import wait_for
 
@@ -76,7 +77,10 @@ def asks_for_reboot(api):
 def lose_card(sandbox, api):
     """Makes gpu-1 need a reboot, and returns the file of its fault once the node asks for one."""
     api("POST", "/api/v1/namespaces", {"metadata": {"name": "dragoman-repair"}})
-    check = {"metadata": {"name": "check"}, "template": {"spec": pod("", {}, {"a": []})["spec"]}}
+    check = {
+        "metadata": {"name": "check"},
+        "template": {"spec": sleeping_pod("", {}, {"a": []})["spec"]},
+    }
     api("POST", "/api/v1/namespaces/dragoman-repair/podtemplates", check)
     when = {"taints": [{"key": f"{GPU}/unhealthy", "needs": "Reboot"}], "for": "0s"}
     spec = {"when": when, "test": {"template": "check"}}

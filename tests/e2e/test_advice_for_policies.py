@@ -8,7 +8,8 @@ import yaml
 from dra_core.repair.repair_policy import KIND
 from dra_testing.e2e import advice
 from dra_testing.e2e.advice import TIMEOUT, healthy_pod, shell
-from dra_testing.objects.pods import IMAGE, claim, request
+from dra_testing.objects.builders import claim, request
+from dra_testing.objects.pods import IMAGE
 from testcluster import helm
 from testcluster.driver_image import ensure_driver_image
 from testcluster.fixtures import running

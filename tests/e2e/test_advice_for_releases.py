@@ -11,8 +11,8 @@ from dra_testing.e2e import advice
 from dra_testing.e2e.advice import TIMEOUT, Deployment, Doctor, healthy_pod, shell
 from dra_testing.e2e.namespace import Namespace
 from dra_testing.host.device_plugin import DevicePlugin
-from dra_testing.objects.pods import claim, pod, request, template
-from dra_testing.programs.command_line import resource
+from dra_testing.objects.builders import claim, request, resource, template
+from dra_testing.objects.pods import sleeping_pod
 from testcluster import helm, installation
 from testcluster.driver_image import IMAGE, ensure_driver_image
 from testcluster.fixtures import running
@@ -153,7 +153,7 @@ def test_the_driver_gives_way_to_a_device_plugin(cluster, team, request):
 
 
 def plugin_user(name, resource_name):
-    user = pod(name, {}, {"a": []})
+    user = sleeping_pod(name, {}, {"a": []})
     user["spec"]["containers"][0]["resources"] = {"limits": {resource_name: 1}}
     return user
 
@@ -278,7 +278,10 @@ def test_a_stuck_repair_is_ended_once_its_fault_has_cleared(cluster, team):
     operator = {"replicas": 1, "repair": {"enabled": True}}
     helm.install(cluster, "--wait", driver=driver, operator=operator)
     # This test of the card never ends.
-    check = {"metadata": {"name": "check"}, "template": {"spec": pod("", {}, {"a": []})["spec"]}}
+    check = {
+        "metadata": {"name": "check"},
+        "template": {"spec": sleeping_pod("", {}, {"a": []})["spec"]},
+    }
     cluster.api("POST", "/api/v1/namespaces/dragoman-repair/podtemplates", check)
     taint = f"{GPU}/unhealthy"
     policy = {"when": {"taints": [{"key": taint}], "for": "0s"}, "test": {"template": "check"}}

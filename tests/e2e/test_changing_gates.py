@@ -6,7 +6,8 @@ import pytest
 
 from dra_testing.driver.slice_watcher import driver_kubeconfig, slices_of
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import claim, device_class, pod, request
+from dra_testing.objects.builders import claim, device_class, request
+from dra_testing.objects.pods import sleeping_pod
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.node
@@ -48,7 +49,7 @@ def test_pods_of_a_shared_device_survive_and_count(make_control_plane, start_dri
         wait_for("the devices are published", check, 60.0)
 
     def create(name):
-        user = pod(name, {"c": {"resourceClaimName": name}}, {"a": ["c"]})
+        user = sleeping_pod(name, {"c": {"resourceClaimName": name}}, {"a": ["c"]})
         namespace.apply(claim(name, request("r", "zero")), user)
 
     def waits(name):

@@ -12,7 +12,8 @@ import pytest
 import dra_core
 from dra_core.quantity import Quantity
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import claim, pod, request
+from dra_testing.objects.builders import claim, request
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.programs.command_line import dra
 from dra_testing.sample_drivers import library_driver
 from testcluster import helm, installation
@@ -101,7 +102,7 @@ def test_the_documented_way_back_to_338e6bd_preempts_no_pod(cluster, tmp_path, m
     (node,) = cluster.kubectl_json("get", "nodes")["items"]
     free = Quantity.parse(node["status"]["allocatable"]["cpu"]).milli_value()
     free -= sum(Quantity.parse(cpu).milli_value() for cpu in requests())
-    user = pod("user", {"c": {"resourceClaimName": "c"}}, {"a": ["c"]})
+    user = sleeping_pod("user", {"c": {"resourceClaimName": "c"}}, {"a": ["c"]})
     user["spec"]["containers"][0]["resources"]["requests"] = {"cpu": f"{free - 10}m"}
     namespace = Namespace(cluster, "users")
     namespace.apply(claim("c", request("fuse", "host-fuse")), user)

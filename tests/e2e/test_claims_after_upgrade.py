@@ -7,7 +7,8 @@ import pytest
 
 from dra_testing.driver.slice_watcher import driver_kubeconfig
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import claim, device_class, pod, request
+from dra_testing.objects.builders import claim, device_class, request
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.programs import earlier_release
 from dra_testing.programs.program import Program
 from testcluster.fixtures import running
@@ -56,7 +57,7 @@ def run_driver(cluster, tmp_path):
 
 
 def start_pod(pods, name, driver):
-    user = pod(name, {"c": {"resourceClaimName": "c"}}, {"a": ["c"]})
+    user = sleeping_pod(name, {"c": {"resourceClaimName": "c"}}, {"a": ["c"]})
     pods.apply(device_class(driver, driver), claim("c", request("r", driver)), user)
     pods.running(name, timeout=90.0)
 

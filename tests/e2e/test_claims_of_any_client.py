@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from dra_testing.driver.node_folders import GPU, VENDOR, VENDOR_PROGRAM
-from dra_testing.objects import pods
+from dra_testing.objects import builders, pods
 from dra_testing.operator.operator_process import GROUP, Operator
 from dra_testing.programs.command_line import dra
 from dra_testing.programs.program import Program
@@ -61,7 +61,7 @@ def cluster(pytestconfig, tmp_path_factory):
     logs = tmp_path_factory.mktemp("logs")
     with running(pytestconfig, node=True) as made:
         made.kubectl("create", "namespace", NAMESPACE)
-        apply(made, *rights(made), *(pods.device_class(name, name) for name in (GPU, OTHER)))
+        apply(made, *rights(made), *(builders.device_class(name, name) for name in (GPU, OTHER)))
         account = made.service_account_kubeconfig(NAMESPACE, "dragoman-driver", node=made.node.name)
         options = ("count=16", "binding-condition=Ready", "status=yes")
         ours = [*on_node(made, account), *(f"--option={option}" for option in options)]
@@ -85,13 +85,15 @@ def python_client(cluster):
 
 
 def claim(name, *classes, config=CONFIG):
-    made = pods.claim(name, *(pods.request(f"r{n}", c) for n, c in enumerate(classes or [GPU])))
+    made = builders.claim(
+        name, *(builders.request(f"r{n}", c) for n, c in enumerate(classes or [GPU]))
+    )
     made["spec"]["devices"]["config"] = config
     return made
 
 
 def start_pod(cluster, name, source="resourceClaimName"):
-    apply(cluster, pods.pod(name, {"c": {source: name}}, {"app": ["c"]}))
+    apply(cluster, pods.sleeping_pod(name, {"c": {source: name}}, {"app": ["c"]}))
 
 
 def claim_of(cluster, pod):
@@ -133,9 +135,9 @@ def add_unsorted_data(cluster, pod):
 def test_conditions_and_data_reach_the_claims_of_all_clients(cluster, python_client, tmp_path):
     python_client.create_namespaced_resource_claim("default", claim("python"))
     python_client.create_namespaced_resource_claim("default", claim("python-beside", GPU, OTHER))
-    template = pods.template("template") | {"spec": {"spec": claim("")["spec"]}}
+    template = builders.template("template") | {"spec": {"spec": claim("")["spec"]}}
     python_client.create_namespaced_resource_claim_template("default", template)
-    with_config = pods.device_class("with-config", GPU)
+    with_config = builders.device_class("with-config", GPU)
     with_config["spec"]["config"] = CONFIG
     python_client.create_device_class(with_config)
     cluster.api("POST", CLAIMS, json.dumps(claim("pretty"), indent=2).encode())
@@ -224,10 +226,10 @@ def test_the_policy_of_the_manual_normalizes_parameters(cluster, python_client):
     cluster.kubectl("apply", "-f", "-", input=policy)
     try:
         wait_for("the policy is in force", lambda: accepts_a_label("after"))
-        with_config = pods.device_class("normalized", GPU)
+        with_config = builders.device_class("normalized", GPU)
         with_config["spec"]["config"] = CONFIG
         python_client.create_device_class(with_config)
-        template = pods.template("normalized")
+        template = builders.template("normalized")
         template["spec"] = {"spec": claim("", "normalized")["spec"]}
         python_client.create_namespaced_resource_claim_template("default", template)
         start_pod(cluster, "normalized", "resourceClaimTemplateName")
@@ -264,7 +266,7 @@ raise SystemExit(api.main(profiles={"vendor": Slow}))
         return driver
 
     old = start("old")
-    apply(cluster, pods.device_class(VENDOR, VENDOR), claim("slow", VENDOR, config=[]))
+    apply(cluster, builders.device_class(VENDOR, VENDOR), claim("slow", VENDOR, config=[]))
     start_pod(cluster, "slow")
     wait_for("prepare runs", (tmp_path / "calls").exists, 120)
     old.process.terminate()

@@ -7,7 +7,8 @@ import pytest
 from dra_testing.driver.node_folders import VENDOR, VENDOR_PROGRAM
 from dra_testing.driver.slice_watcher import driver_kubeconfig, slices_of
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import CLAIM_NOT_READABLE_YET, device_class, pod, request, template
+from dra_testing.objects.builders import device_class, request, template
+from dra_testing.objects.pods import CLAIM_NOT_READABLE_YET, sleeping_pod
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.node
@@ -44,7 +45,7 @@ def namespace(cluster_node, start_driver, tmp_path):
 def consumer(name, part):
     expression = f"device.attributes['{VENDOR}'].?part.orValue('') == '{part}'"
     wanted = template(name, request("r", VENDOR, selectors=[{"cel": {"expression": expression}}]))
-    return wanted, pod(name, {"r": {"resourceClaimTemplateName": name}}, {"a": ["r"]})
+    return wanted, sleeping_pod(name, {"r": {"resourceClaimTemplateName": name}}, {"a": ["r"]})
 
 
 def test_a_pod_ends_although_unprepare_takes_too_long(namespace, tmp_path):

@@ -10,7 +10,8 @@ import pytest
 from dra_testing.driver.slice_watcher import driver_kubeconfig
 from dra_testing.e2e import pod_cgroups
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import claim, device_class, pod, request
+from dra_testing.objects.builders import claim, device_class, request
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
@@ -70,7 +71,7 @@ def test_a_claim_raises_the_limit_of_pod_and_container(
     cpu_driver: Program, namespace: Namespace
 ) -> None:
     one_cpu = request("cpus", CPU, capacity={"requests": {"cpus": "1"}})
-    wanted = pod("p", {"cpus": {"resourceClaimName": "one"}}, {"a": ["cpus"]})
+    wanted = sleeping_pod("p", {"cpus": {"resourceClaimName": "one"}}, {"a": ["cpus"]})
     limits = {"limits": {"cpu": "100m", "memory": "32Mi"}}
     wanted["spec"]["containers"][0]["resources"] |= limits
     namespace.apply(claim("one", one_cpu), wanted)
@@ -90,11 +91,12 @@ def test_a_device_is_not_overcommitted(namespace: Namespace) -> None:
     names = ("p1", "p2")
     for name in names:
         claimed = {"cpus": {"resourceClaimName": name}}
-        namespace.apply(claim(name, one_cpu), pod(name, claimed, {"a": ["cpus"]}))
+        namespace.apply(claim(name, one_cpu), sleeping_pod(name, claimed, {"a": ["cpus"]}))
     # Other pods may leave room for one pod only; then the message names cpu.
     namespace.running("p1", timeout=60.0)
     namespace.apply(
-        claim("p3", one_cpu), pod("p3", {"cpus": {"resourceClaimName": "p3"}}, {"a": ["cpus"]})
+        claim("p3", one_cpu),
+        sleeping_pod("p3", {"cpus": {"resourceClaimName": "p3"}}, {"a": ["cpus"]}),
     )
 
     def refused() -> bool:

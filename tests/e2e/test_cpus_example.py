@@ -8,7 +8,8 @@ import pytest
 from dra_driver.linux.sysfs import parse_ranges
 from dra_testing.driver.slice_watcher import driver_kubeconfig
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import claim, device_class, pod, request
+from dra_testing.objects.builders import claim, device_class, request
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.programs.program import Program
 from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY
@@ -46,11 +47,11 @@ def namespace(cluster_node, driver):
 
 
 def plain(name):
-    return pod(name, {}, {"main": []})
+    return sleeping_pod(name, {}, {"main": []})
 
 
 def claimant(name):
-    user = pod(name, {"cpu": {"resourceClaimName": name}}, {"main": ["cpu"]})
+    user = sleeping_pod(name, {"cpu": {"resourceClaimName": name}}, {"main": ["cpu"]})
     user["spec"]["restartPolicy"] = "Never"
     return claim(name, request("cpu", CPUS)), user
 

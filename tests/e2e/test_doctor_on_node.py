@@ -3,7 +3,8 @@
 import pytest
 
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import claim, pod, request
+from dra_testing.objects.builders import claim, request
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.programs import command_line
 from testcluster import helm
 from testcluster.driver_image import ensure_driver_image
@@ -30,7 +31,7 @@ def test_doctor_finds_a_wrong_cdi_directory_and_an_operator_that_is_scaled_down(
     helm.install(cluster, "--wait", f"--set=driver.cdiDir={cluster.run}/unread")
     wait_for("no errors", lambda: not errors(), 60.0)
 
-    user = pod("user", {"c": {"resourceClaimName": "c"}}, {"a": ["c"]})
+    user = sleeping_pod("user", {"c": {"resourceClaimName": "c"}}, {"a": ["c"]})
     Namespace(cluster, "users").apply(claim("c", request("fuse", "host-fuse")), user)
     fix = wait_for("the runtime's error", lambda: errors().get("cdi-ignored"), 120.0)
     assert "driver.cdiDir" in fix

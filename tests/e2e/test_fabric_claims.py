@@ -14,7 +14,8 @@ import pytest
 
 from dra_testing.driver.slice_watcher import driver_kubeconfig
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import device_class, pod, request, template
+from dra_testing.objects.builders import device_class, request, template
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.operator import attaching_processes
 from dra_testing.operator.attaching_processes import FabricProcess
 from dra_testing.operator.operator_process import GROUP, Operator
@@ -126,7 +127,7 @@ def test_a_device_is_attached_for_a_pod_and_detached_after_it(
     ask = request("dev", DRIVER, selectors=[wanted])
     namespace.apply(
         template("one", ask),
-        pod("p", {"dev": {"resourceClaimTemplateName": "one"}}, {"c": ["dev"]}),
+        sleeping_pod("p", {"dev": {"resourceClaimTemplateName": "one"}}, {"c": ["dev"]}),
     )
     (found,) = namespace.running("p", timeout=60.0)
     name = found["status"]["resourceClaimStatuses"][0]["resourceClaimName"]

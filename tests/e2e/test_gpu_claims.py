@@ -15,7 +15,8 @@ import pytest
 
 from dra_testing.driver.slice_watcher import Watcher, driver_kubeconfig
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import claim, device_class, pod, request, template
+from dra_testing.objects.builders import claim, device_class, request, template
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
@@ -109,7 +110,9 @@ def test_a_claim_from_a_template_gives_one_container_the_device(
 ) -> None:
     namespace.apply(
         template("one-gpu", request("gpu")),
-        pod("p", {"gpu": {"resourceClaimTemplateName": "one-gpu"}}, {"with": ["gpu"], "bare": []}),
+        sleeping_pod(
+            "p", {"gpu": {"resourceClaimTemplateName": "one-gpu"}}, {"with": ["gpu"], "bare": []}
+        ),
     )
     (found,) = namespace.running("p")
     claim_name = found["status"]["resourceClaimStatuses"][0]["resourceClaimName"]
@@ -139,8 +142,8 @@ def test_two_containers_and_two_pods_share_a_claim(gpu_node: GpuNode, namespace:
     reference = {"gpu": {"resourceClaimName": "shared"}}
     namespace.apply(
         claim("shared", request("gpu")),
-        pod("p1", reference, {"a": ["gpu"], "b": ["gpu"]}),
-        pod("p2", reference, {"a": ["gpu"]}),
+        sleeping_pod("p1", reference, {"a": ["gpu"], "b": ["gpu"]}),
+        sleeping_pod("p2", reference, {"a": ["gpu"]}),
     )
     namespace.running("p1", "p2")
     (device,) = namespace.allocated("shared")
@@ -161,7 +164,7 @@ def test_two_requests_of_a_claim_go_to_the_containers_that_name_them(
 ) -> None:
     namespace.apply(
         claim("two", request("left"), request("right")),
-        pod(
+        sleeping_pod(
             "p",
             {"gpus": {"resourceClaimName": "two"}},
             {
@@ -185,8 +188,8 @@ def test_selectors_counts_and_all(namespace: Namespace) -> None:
     namespace.apply(
         claim("seventh", request("gpu", selectors=[{"cel": {"expression": expression}}])),
         claim("pair", request("gpu", count=2)),
-        pod("seventh", {"gpu": {"resourceClaimName": "seventh"}}, {"a": ["gpu"]}),
-        pod("pair", {"gpu": {"resourceClaimName": "pair"}}, {"a": ["gpu"]}),
+        sleeping_pod("seventh", {"gpu": {"resourceClaimName": "seventh"}}, {"a": ["gpu"]}),
+        sleeping_pod("pair", {"gpu": {"resourceClaimName": "pair"}}, {"a": ["gpu"]}),
     )
     namespace.running("seventh", "pair")
     assert namespace.environment("seventh", "a") == {"GPU_DEVICE_7": "gpu-7"}
@@ -199,7 +202,7 @@ def test_selectors_counts_and_all(namespace: Namespace) -> None:
 
     namespace.apply(
         claim("all", request("gpus", allocationMode="All")),
-        pod("all", {"gpu": {"resourceClaimName": "all"}}, {"a": ["gpu"]}),
+        sleeping_pod("all", {"gpu": {"resourceClaimName": "all"}}, {"a": ["gpu"]}),
     )
     namespace.running("all")
     everything = {f"GPU_DEVICE_{i}": f"gpu-{i}" for i in range(GPUS)}
@@ -212,7 +215,7 @@ def test_a_pod_keeps_its_device_when_the_kubelet_restarts(
 ) -> None:
     namespace.apply(
         claim("kept", request("gpu")),
-        pod("p", {"gpu": {"resourceClaimName": "kept"}}, {"a": ["gpu"]}),
+        sleeping_pod("p", {"gpu": {"resourceClaimName": "kept"}}, {"a": ["gpu"]}),
     )
     (before,) = namespace.running("p")
     (device,) = namespace.allocated("kept")
@@ -230,7 +233,7 @@ def test_a_pod_keeps_its_device_when_the_kubelet_restarts(
     assert containers(after) == containers(before)
     assert may_open(opens(namespace, "p", "a", device))
     # The restarted kubelet prepares the claim again for a second pod.
-    namespace.apply(pod("p2", {"gpu": {"resourceClaimName": "kept"}}, {"a": ["gpu"]}))
+    namespace.apply(sleeping_pod("p2", {"gpu": {"resourceClaimName": "kept"}}, {"a": ["gpu"]}))
     namespace.running("p2")
     assert may_open(opens(namespace, "p2", "a", device))
 
@@ -241,7 +244,7 @@ def test_a_restart_of_the_driver_affects_no_pod(
 ) -> None:
     namespace.apply(
         claim("kept", request("gpu")),
-        pod("p", {"gpu": {"resourceClaimName": "kept"}}, {"a": ["gpu"]}),
+        sleeping_pod("p", {"gpu": {"resourceClaimName": "kept"}}, {"a": ["gpu"]}),
     )
     (before,) = namespace.running("p")
     (device,) = namespace.allocated("kept")
@@ -254,7 +257,7 @@ def test_a_restart_of_the_driver_affects_no_pod(
     (after,) = namespace.running("p")
     assert containers(after) == containers(before)
     assert may_open(opens(namespace, "p", "a", device))
-    namespace.apply(pod("p2", {"gpu": {"resourceClaimName": "kept"}}, {"a": ["gpu"]}))
+    namespace.apply(sleeping_pod("p2", {"gpu": {"resourceClaimName": "kept"}}, {"a": ["gpu"]}))
     namespace.running("p2")
     assert gpu_node.slices() == slices
     assert [file.stat().st_mtime_ns for file in files] == modified
@@ -297,7 +300,7 @@ def test_an_unknown_device_is_reported_in_an_event_of_the_pod(
         }
     }
     gpu_node.cluster.api("PUT", f"{path}/status", stale)
-    body = pod("p", {"gpu": {"resourceClaimName": "stale"}}, {"a": ["gpu"]})
+    body = sleeping_pod("p", {"gpu": {"resourceClaimName": "stale"}}, {"a": ["gpu"]})
     body["spec"]["nodeName"] = gpu_node.node.name  # past the scheduler, as a static choice would
     namespace.apply(body)
 

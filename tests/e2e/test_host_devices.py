@@ -13,7 +13,8 @@ import yaml
 
 from dra_testing.e2e.namespace import Namespace
 from dra_testing.host.loop_device import LOOP, formatted, mounted, plug
-from dra_testing.objects.pods import claim, pod, request
+from dra_testing.objects.builders import claim, request
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.plugins.soak import FACTOR
 from testcluster import helm
 from testcluster.cluster import Cluster
@@ -93,7 +94,7 @@ def pool_generation(cluster: Cluster) -> int:
 
 def old_pod(name: str, resource: str) -> dict[str, Any]:
     """A pod that knows nothing of DRA, as for a device plugin."""
-    made = pod(name, {}, {"a": []})
+    made = sleeping_pod(name, {}, {"a": []})
     del made["spec"]["resourceClaims"]
     made["spec"]["containers"][0]["resources"] = {"limits": {resource: 1}}
     return made
@@ -101,7 +102,7 @@ def old_pod(name: str, resource: str) -> dict[str, Any]:
 
 def test_any_user_can_use_the_devices_and_only_in_its_container(namespace: Namespace) -> None:
     devices = [request(name, f"host-{name}") for name in ("fuse", "tun", "kvm")]
-    wanted = pod("p", {"host": {"resourceClaimName": "c"}}, {"with": ["host"], "bare": []})
+    wanted = sleeping_pod("p", {"host": {"resourceClaimName": "c"}}, {"with": ["host"], "bare": []})
     user, bare = wanted["spec"]["containers"]
     user |= {"image": IMAGE, "securityContext": {"runAsUser": 1000, "runAsGroup": 1000}}
     assert "securityContext" not in bare, "root, who may create device nodes"
@@ -146,7 +147,7 @@ def test_an_unplugged_device_evicts_its_pod_and_comes_back_clean(
     cluster: Cluster, namespace: Namespace
 ) -> None:
     def user(name: str) -> dict[str, Any]:
-        return pod(name, {"stick": {"resourceClaimName": name}}, {"a": ["stick"]})
+        return sleeping_pod(name, {"stick": {"resourceClaimName": name}}, {"a": ["stick"]})
 
     namespace.apply(claim("before", request("stick", "host-stick")), user("before"))
     namespace.running("before", timeout=60.0)
@@ -173,7 +174,9 @@ def test_an_unplugged_device_evicts_its_pod_and_comes_back_clean(
 def test_no_container_starts_while_its_device_is_unplugged(
     cluster: Cluster, namespace: Namespace
 ) -> None:
-    wanted = pod("late", {"stick": {"resourceClaimName": "late"}}, {"a": ["stick"], "first": []})
+    wanted = sleeping_pod(
+        "late", {"stick": {"resourceClaimName": "late"}}, {"a": ["stick"], "first": []}
+    )
     first = wanted["spec"]["containers"].pop()
     first["command"] = ["sh", "-c", "until [ -e /go ]; do sleep 0.2; done; sleep 1"]
     wanted["spec"]["initContainers"] = [first]
@@ -218,7 +221,7 @@ def test_a_disk_that_the_node_has_mounted_is_withheld(cluster: Cluster, tmp_path
 def test_a_pod_that_mounts_its_own_disk_is_not_disturbed(
     cluster: Cluster, namespace: Namespace, tmp_path: Path
 ) -> None:
-    wanted = pod("user", {"stick": {"resourceClaimName": "stick"}}, {"a": ["stick"]})
+    wanted = sleeping_pod("user", {"stick": {"resourceClaimName": "stick"}}, {"a": ["stick"]})
     wanted["spec"]["containers"][0]["securityContext"] = {"capabilities": {"add": ["SYS_ADMIN"]}}
     with formatted(tmp_path / "image"):
         namespace.apply(claim("stick", request("stick", "host-stick")), wanted)
@@ -249,7 +252,7 @@ def test_a_pod_on_a_full_node_outlasts_an_upgrade_to_a_bad_image_and_the_rollbac
     (node,) = cluster.kubectl_json("get", "nodes")["items"]
     requests = cluster.kubectl("get", "pods", "-n", NAMESPACE, "-o", "jsonpath={..spec..cpu}")
     free = millicores(node["status"]["allocatable"]["cpu"]) - sum(map(millicores, requests.split()))
-    wanted = pod("user", {"stick": {"resourceClaimName": "stick"}}, {"a": ["stick"]})
+    wanted = sleeping_pod("user", {"stick": {"resourceClaimName": "stick"}}, {"a": ["stick"]})
     wanted["spec"]["containers"][0]["resources"]["requests"] = {"cpu": f"{free - 10}m"}
     namespace.apply(claim("stick", request("stick", "host-stick")), wanted)
     (before,) = namespace.running("user", timeout=60.0)
@@ -275,7 +278,7 @@ def test_a_pod_on_a_full_node_outlasts_an_upgrade_to_a_bad_image_and_the_rollbac
 def test_pods_keep_their_devices_when_the_node_reboots(
     cluster: Cluster, namespace: Namespace
 ) -> None:
-    stick = pod("stick", {"stick": {"resourceClaimName": "stick"}}, {"a": ["stick"]})
+    stick = sleeping_pod("stick", {"stick": {"resourceClaimName": "stick"}}, {"a": ["stick"]})
     namespace.apply(claim("stick", request("stick", "host-stick")), stick)
     namespace.apply(old_pod("fuse", "devic.es/fuse"))
     paths = {"stick": "/dev/stick", "fuse": "/dev/fuse"}

@@ -14,7 +14,7 @@ from dra_testing.e2e.namespace import Namespace
 from dra_testing.host.device_plugin import DevicePlugin
 from dra_testing.host.host_tree import HostTree
 from dra_testing.host.loop_device import LOOP, plug
-from dra_testing.objects.pods import pod
+from dra_testing.objects.pods import sleeping_pod
 from testcluster import helm
 from testcluster.driver_image import ensure_driver_image
 from testcluster.fixtures import running
@@ -45,7 +45,7 @@ def recipe(title):
 
 
 def requesting(name, *resources):
-    made = pod(name, {}, {"a": []})
+    made = sleeping_pod(name, {}, {"a": []})
     del made["spec"]["resourceClaims"]
     made["spec"]["containers"][0]["resources"] = {"limits": dict.fromkeys(resources, 1)}
     return made

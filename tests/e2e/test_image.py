@@ -18,7 +18,8 @@ import yaml
 
 import dra_core
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import claim, device_class, pod, request
+from dra_testing.objects.builders import claim, device_class, request
+from dra_testing.objects.pods import sleeping_pod
 from testcluster.cluster import Cluster
 from testcluster.driver_image import IMAGE, ensure_driver_image
 from testcluster.polling import slowdown, wait_for
@@ -412,7 +413,7 @@ def test_the_driver_prepares_a_claim_without_a_capability(
         wait_for("it is registered", registered, 60.0, forgiving=(ValueError,))
         namespace.apply(
             claim("one", request("gpu", DRIVER)),
-            pod("user", {"gpu": {"resourceClaimName": "one"}}, {"a": ["gpu"]}),
+            sleeping_pod("user", {"gpu": {"resourceClaimName": "one"}}, {"a": ["gpu"]}),
         )
         namespace.running("user")
         (device,) = namespace.allocated("one")

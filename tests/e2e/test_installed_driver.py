@@ -16,7 +16,8 @@ import pytest
 
 from dra_testing.driver.slice_watcher import Watcher
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import claim, pod, request
+from dra_testing.objects.builders import claim, request
+from dra_testing.objects.pods import sleeping_pod
 from testcluster import installation
 from testcluster.cluster import Cluster
 from testcluster.driver_image import ensure_driver_image
@@ -92,7 +93,7 @@ def consumer(namespace: Namespace, name: str = "user") -> dict[str, Any]:
     """Start a pod with a claim of the same name."""
     namespace.apply(
         claim(name, request("gpu")),
-        pod(name, {"gpu": {"resourceClaimName": name}}, {"a": ["gpu"]}),
+        sleeping_pod(name, {"gpu": {"resourceClaimName": name}}, {"a": ["gpu"]}),
     )
     (found,) = namespace.running(name, timeout=60.0)
     return found

@@ -23,7 +23,8 @@ from dra_testing.e2e import kind_machine
 from dra_testing.e2e.examples import Example
 from dra_testing.e2e.kind_machine import Kind, add_wheels
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import claim, pod, request, template
+from dra_testing.objects.builders import claim, request, template
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.programs import installed_package
 from testcluster import fixtures
 from testcluster.installation import DAEMONSET, NAMESPACE, OPERATOR
@@ -354,7 +355,7 @@ class Workload:
 
     def __init__(self, cluster: Kind, name: str) -> None:
         self.namespace = Namespace(cluster, name)
-        body = pod("user", {"gpu": {"resourceClaimTemplateName": "one"}}, {"a": ["gpu"]})
+        body = sleeping_pod("user", {"gpu": {"resourceClaimTemplateName": "one"}}, {"a": ["gpu"]})
         body["spec"]["containers"][0] |= {
             "image": "busybox:1.37",
             "imagePullPolicy": "IfNotPresent",

@@ -7,7 +7,8 @@ import pytest
 from dra_docs import sessions
 from dra_testing.e2e import kind_machine
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import claim, pod, request
+from dra_testing.objects.builders import claim, request
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.operator.kopf_replica import HANDLER
 from testcluster import helm
 from testcluster.installation import NAMESPACE
@@ -52,7 +53,7 @@ def operators(cluster):
 
 
 def check_eviction(cluster, users, name):
-    user = pod(name, {"gpu": {"resourceClaimName": name}}, {"a": ["gpu"]})
+    user = sleeping_pod(name, {"gpu": {"resourceClaimName": name}}, {"a": ["gpu"]})
     user["spec"]["containers"][0]["image"] = "busybox:1.37"
     users.apply(claim(name, request("gpu")), user)
     users.running(name, timeout=180.0)

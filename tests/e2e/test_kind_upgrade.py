@@ -7,7 +7,8 @@ import pytest
 import dra_core
 from dra_testing.e2e import kind_machine
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import claim, pod, request
+from dra_testing.objects.builders import claim, request
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.programs.earlier_release import RELEASES, unpack_or_skip
 from testcluster.installation import DAEMONSET, NAMESPACE, OPERATOR
 from testcluster.polling import wait_for
@@ -30,7 +31,7 @@ class Users:
         self._containers = {}
 
     def create(self, name, class_name):
-        body = pod(name, {"it": {"resourceClaimName": name}}, {"a": ["it"]})
+        body = sleeping_pod(name, {"it": {"resourceClaimName": name}}, {"a": ["it"]})
         body["spec"]["containers"][0]["image"] = "busybox:1.37"
         body["spec"]["containers"][0]["imagePullPolicy"] = "IfNotPresent"
         self.namespace.apply(claim(name, request("it", class_name)), body)

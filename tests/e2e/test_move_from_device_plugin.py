@@ -12,7 +12,7 @@ import pytest
 from dra_testing.e2e.namespace import Namespace
 from dra_testing.host.device_plugin import DevicePlugin
 from dra_testing.host.loop_device import LOOP, plug
-from dra_testing.objects.pods import pod
+from dra_testing.objects.pods import sleeping_pod
 from testcluster import helm
 from testcluster.driver_image import ensure_driver_image
 from testcluster.fixtures import running
@@ -50,7 +50,7 @@ class Move:
     def create(self, *names):
         """Pods that are named after their resource, and know nothing of DRA."""
         for name in names:
-            made = pod(name, {}, {"a": []})
+            made = sleeping_pod(name, {}, {"a": []})
             del made["spec"]["resourceClaims"]
             (container,) = made["spec"]["containers"]
             container["resources"] = {"limits": {f"devic.es/{name.partition('-')[0]}": 1}}

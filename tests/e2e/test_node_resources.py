@@ -19,7 +19,8 @@ from dra_testing.driver.slice_watcher import driver_kubeconfig
 from dra_testing.e2e import pod_cgroups
 from dra_testing.e2e.namespace import Namespace
 from dra_testing.e2e.pod_cgroups import Granted
-from dra_testing.objects.pods import claim, device_class, pod, request
+from dra_testing.objects.builders import claim, device_class, request
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
@@ -121,7 +122,7 @@ def of_kind(kind: str, **exactly: Any) -> JSON:
 
 def limited(cpu: str, memory: str, *names: str) -> JSON:
     """A pod ``p`` with limits, whose containers reference the claim ``c``."""
-    made = pod("p", {"c": {"resourceClaimName": "c"}}, {n: ["c"] for n in names or ("a",)})
+    made = sleeping_pod("p", {"c": {"resourceClaimName": "c"}}, {n: ["c"] for n in names or ("a",)})
     for container in made["spec"]["containers"]:
         container["resources"]["limits"] = {"cpu": cpu, "memory": memory}
     return made
@@ -171,7 +172,7 @@ def test_consumed_capacity_is_multiplied(namespace: Namespace) -> None:
     }
     assert limits(pod_cgroups.of_container(found, "a")) == (40_000, 56 * MI)
     # The same as for a pod that requests everything without a claim.
-    plain = pod("plain", {}, {"a": []})
+    plain = sleeping_pod("plain", {}, {"a": []})
     plain["spec"]["containers"][0]["resources"] = {"limits": {"cpu": "400m", "memory": "56Mi"}}
     assert pod_cgroups.of_pod(found) == pod_cgroups.of_pod(started(namespace, plain))
 
@@ -216,11 +217,11 @@ def test_containers_without_limits_get_none(namespace: Namespace) -> None:
 
 def test_a_besteffort_pod_gets_no_cpu_weight(namespace: Namespace) -> None:
     """Unlike the API documentation says, the pod stays BestEffort."""
-    wanted = pod("p", {"c": {"resourceClaimName": "c"}}, {"a": ["c"]})
+    wanted = sleeping_pod("p", {"c": {"resourceClaimName": "c"}}, {"a": ["c"]})
     found = started(namespace, wanted, claim("c", of_kind("whole", count=2)))
     assert statuses(found)["mapping"] == {"cpu": "100m", "memory": "32Mi"}
     assert found["status"]["qosClass"] == "BestEffort"
-    plain = started(namespace, pod("plain", {}, {"a": []}))
+    plain = started(namespace, sleeping_pod("plain", {}, {"a": []}))
     assert pod_cgroups.of_pod(found) == pod_cgroups.of_pod(plain)
     assert limits(pod_cgroups.of_pod(found)) == (None, None)
 
@@ -235,15 +236,15 @@ def test_a_besteffort_pod_gets_no_cpu_weight(namespace: Namespace) -> None:
 )
 def test_a_mapped_claim_can_be_used_by_one_pod(namespace: Namespace, kind: str) -> None:
     source = {"c": {"resourceClaimName": "c"}}
-    started(namespace, pod("p", source, {"a": ["c"]}), claim("c", of_kind(kind)))
-    namespace.apply(pod("q", source, {"a": ["c"]}))
+    started(namespace, sleeping_pod("p", source, {"a": ["c"]}), claim("c", of_kind(kind)))
+    namespace.apply(sleeping_pod("q", source, {"a": ["c"]}))
     unschedulable(namespace, "q", "claim c has a mapped device and cannot be shared across pods")
 
 
 def test_a_claim_with_only_overhead_can_be_shared(namespace: Namespace) -> None:
     source = {"c": {"resourceClaimName": "c"}}
     found = started(namespace, limited("100m", "32Mi"), claim("c", of_kind("overhead", count=2)))
-    other = started(namespace, pod("q", source, {"a": ["c"]}))
+    other = started(namespace, sleeping_pod("q", source, {"a": ["c"]}))
     overhead = {"cpu": {"perPod": "40m", "perContainer": "20m"}}
     for one in (found, other):
         assert statuses(one) == {"containers": ["a"], "overhead": overhead}
@@ -273,9 +274,9 @@ def test_resources_of_a_claim_are_subtracted_from_the_node(
     node = cluster_node.api("GET", f"/api/v1/nodes/{cluster_node.require_node().name}")
     cpus = int(node["status"]["allocatable"]["cpu"])
     eight = of_kind("shared", capacity={"requests": {"units": "8"}})
-    wanted = pod("p", {"c": {"resourceClaimName": "c"}}, {"a": ["c"]})
+    wanted = sleeping_pod("p", {"c": {"resourceClaimName": "c"}}, {"a": ["c"]})
     started(namespace, wanted, claim("c", eight))
-    plain = pod("plain", {}, {"a": []})
+    plain = sleeping_pod("plain", {}, {"a": []})
     # The claim uses 800m.
     resources = {"requests": {"cpu": f"{cpus * 1000 - 700}m"}}
     plain["spec"]["containers"][0]["resources"] = resources

@@ -19,7 +19,8 @@ import pytest
 import yaml
 
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import pod, request, template
+from dra_testing.objects.builders import request, template
+from dra_testing.objects.pods import sleeping_pod
 from testcluster import fixtures, installation
 from testcluster.cluster import Cluster
 from testcluster.driver_image import IMAGE, ensure_driver_image
@@ -146,7 +147,7 @@ class Workload:
     def __init__(self, installed: Installation, namespace: Namespace) -> None:
         self.installed = installed
         self.namespace = namespace
-        body = pod("user", {"gpu": {"resourceClaimTemplateName": "one"}}, {"a": ["gpu"]})
+        body = sleeping_pod("user", {"gpu": {"resourceClaimTemplateName": "one"}}, {"a": ["gpu"]})
         labels = {"app": "user"}
         deployment = {
             "apiVersion": "apps/v1",

@@ -7,7 +7,8 @@ import pytest
 
 from dra_image import archive
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import claim, pod, request
+from dra_testing.objects.builders import claim, request
+from dra_testing.objects.pods import sleeping_pod
 from testcluster import helm
 from testcluster.driver_image import IMAGE, ensure_driver_image
 from testcluster.fixtures import running
@@ -59,7 +60,7 @@ def test_a_pod_waits_for_the_attacher_and_then_runs(cluster, project, monkeypatc
     users = Namespace(cluster, "users")
     users.apply(
         claim("attached", request("gpu")),
-        pod("waiting", {"gpu": {"resourceClaimName": "attached"}}, {"app": ["gpu"]}),
+        sleeping_pod("waiting", {"gpu": {"resourceClaimName": "attached"}}, {"app": ["gpu"]}),
     )
 
     def is_waiting():

@@ -10,7 +10,7 @@ import yaml
 
 from dra_core.quantity import Quantity
 from dra_core.repair import repair_policy
-from dra_testing.objects import pods
+from dra_testing.objects import builders, pods
 from dra_testing.operator import operator_process
 from dra_testing.operator.operator_process import REPAIR_FLAGS, Operator
 from dra_testing.programs.command_line import dra
@@ -117,7 +117,9 @@ def add_clients(node):
     cluster.api(
         "POST", "/api/v1/namespaces", {"metadata": {"name": "gpu-operator", "labels": labels}}
     )
-    every = pods.template("all", pods.request("all", allocationMode="All", adminAccess=True))
+    every = builders.template(
+        "all", builders.request("all", allocationMode="All", adminAccess=True)
+    )
     for name in ("agent", "exporter"):
         spec = client_spec(node, name) | {"priorityClassName": "system-node-critical"}
         if name == "exporter":
@@ -164,12 +166,14 @@ def fill(node):
     requested = cluster.kubectl("get", "pods", "-A", "-o=jsonpath={..spec..requests.cpu}").split()
     left = Quantity.parse(status["allocatable"]["cpu"]).milli_value()
     left -= sum(Quantity.parse(text).milli_value() for text in requested)
-    neighbour = pods.pod("neighbour", {"gpu": {"resourceClaimName": "one"}}, {"a": ["gpu"]})
+    neighbour = pods.sleeping_pod(
+        "neighbour", {"gpu": {"resourceClaimName": "one"}}, {"a": ["gpu"]}
+    )
     neighbour["spec"]["containers"][0]["resources"]["requests"] = {"cpu": f"{left}m"}
     first = [{"cel": {"expression": f"device.attributes['{DRIVER}'].index == 0"}}]
-    node.apply(pods.claim("one", pods.request("gpu", selectors=first)), neighbour)
+    node.apply(builders.claim("one", builders.request("gpu", selectors=first)), neighbour)
     cluster.kubectl("wait", "--for=condition=Ready", "pod/neighbour", "--timeout=110s")
-    rival = pods.pod("rival", {}, {"a": []})
+    rival = pods.sleeping_pod("rival", {}, {"a": []})
     rival["spec"]["containers"][0]["resources"] = {"requests": {"cpu": "100m"}}
     node.apply(rival)
 

@@ -9,7 +9,8 @@ from dra_core.control.maintenance import KIND, PATH
 from dra_testing.driver.node_folders import VENDOR, VENDOR_PROGRAM
 from dra_testing.driver.slice_watcher import driver_kubeconfig, slices_of
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import claim, device_class, pod, request
+from dra_testing.objects.builders import claim, device_class, request
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.operator import operator_process
 from dra_testing.plugins.suites import on_version
 from testcluster import fixtures
@@ -52,7 +53,7 @@ class Card:
         self.namespace.apply(device_class(VENDOR, VENDOR))
 
     def start_pod(self, name, claim_name, **spec):
-        wanted = pod(name, {"r": {"resourceClaimName": claim_name}}, {"a": ["r"]})
+        wanted = sleeping_pod(name, {"r": {"resourceClaimName": claim_name}}, {"a": ["r"]})
         wanted["spec"] |= spec
         self.namespace.apply(claim(claim_name, request("r", VENDOR)), wanted)
 

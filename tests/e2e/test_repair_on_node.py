@@ -8,7 +8,8 @@ import pytest
 
 from dra_core.repair.repair_policy import KIND
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import IMAGE, pod, request, template
+from dra_testing.objects.builders import request, template
+from dra_testing.objects.pods import IMAGE, sleeping_pod
 from dra_testing.programs.command_line import doctor
 from dra_testing.repair.nvidia_simulation import RECIPES
 from testcluster import fixtures, installation
@@ -64,7 +65,9 @@ def faults(cluster):
 def team(cluster):
     """Three pods with a GPU each."""
     namespace, labels = Namespace(cluster, "team"), {"app": "train"}
-    spec = pod("train", {"gpu": {"resourceClaimTemplateName": "one"}}, {"a": ["gpu"]})["spec"]
+    spec = sleeping_pod("train", {"gpu": {"resourceClaimTemplateName": "one"}}, {"a": ["gpu"]})[
+        "spec"
+    ]
     spec = {
         "selector": {"matchLabels": labels},
         "template": {"metadata": {"labels": labels}, "spec": spec},

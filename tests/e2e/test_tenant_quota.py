@@ -8,8 +8,9 @@ import yaml
 
 from dra_testing.e2e.namespace import Namespace
 from dra_testing.objects import large_objects
+from dra_testing.objects.builders import claim, request
 from dra_testing.objects.large_objects import WIDE, compact
-from dra_testing.objects.pods import claim, pod, request
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.programs.command_line import dra
 from testcluster import helm
 from testcluster.api import METADATA
@@ -54,7 +55,7 @@ def with_a_share(body):
 
 def user_of(name, claim_names):
     claims = {item: {"resourceClaimName": item} for item in claim_names}
-    return pod(name, claims, {"a": list(claims)})
+    return sleeping_pod(name, claims, {"a": list(claims)})
 
 
 def largest_claims():

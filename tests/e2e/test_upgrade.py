@@ -12,7 +12,8 @@ import pytest
 import yaml
 
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import CLAIM_NOT_READABLE_YET, pod, request, template
+from dra_testing.objects.builders import request, template
+from dra_testing.objects.pods import CLAIM_NOT_READABLE_YET, sleeping_pod
 from dra_testing.programs.earlier_release import unpack_or_skip
 from testcluster import helm, installation, paths
 from testcluster.driver_image import IMAGE, ensure_driver_image
@@ -77,7 +78,9 @@ def test_pods_keep_their_devices(cluster):
 
     def start_pod():
         name = f"user-{next(numbers)}"
-        namespace.apply(pod(name, {"c": {"resourceClaimTemplateName": "both"}}, {"a": ["c"]}))
+        namespace.apply(
+            sleeping_pod(name, {"c": {"resourceClaimTemplateName": "both"}}, {"a": ["c"]})
+        )
         (found,) = namespace.running(name, timeout=150.0)
         containers[name] = found["status"]["containerStatuses"][0]["containerID"]
 

@@ -17,7 +17,8 @@ import pytest
 from dra_testing.e2e import pod_cgroups
 from dra_testing.e2e.namespace import Namespace
 from dra_testing.host.loop_device import LOOP, plug
-from dra_testing.objects.pods import claim, device_class, pod, request
+from dra_testing.objects.builders import claim, device_class, request
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.plugins.suites import on_version
 from dra_testing.programs.program import Program
 from testcluster import fixtures, installation, start, versions
@@ -89,7 +90,7 @@ class Scenario:
 
     def create(self, name, class_name, limits=None, **exactly):
         """A pod with a claim of the same name."""
-        wanted = pod(name, {"it": {"resourceClaimName": name}}, {"a": ["it"]})
+        wanted = sleeping_pod(name, {"it": {"resourceClaimName": name}}, {"a": ["it"]})
         wanted["spec"]["containers"][0]["resources"]["limits"] = limits or {}
         self.pods.apply(claim(name, request("it", class_name, **exactly)), wanted)
 
@@ -98,7 +99,7 @@ class Scenario:
         return self.pods.running(name, timeout=LONG)[0]
 
     def create_without_claim(self, name, resource):
-        wanted = pod(name, {}, {"a": []})
+        wanted = sleeping_pod(name, {}, {"a": []})
         wanted["spec"]["containers"][0]["resources"] = {"limits": {resource: 1}}
         self.pods.apply(wanted)
 

@@ -17,7 +17,7 @@ from dra_testing.guest.gadgets import GADGETS
 from dra_testing.guest.image import Image
 from dra_testing.guest.qemu import ADAPTERS, DEVICES, Guest
 from dra_testing.host.host_tree import CAPTURES
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 
@@ -126,7 +126,7 @@ class Node:
     def run(self, name, device):
         """Allocates a device to a claim, prepares it, and starts a container of the same name."""
         self.publishes(device)
-        claim = self.api.ok("POST", CLAIMS, pods.claim(name, pods.request("r")))
+        claim = self.api.ok("POST", CLAIMS, builders.claim(name, builders.request("r")))
         result = {"request": "r", "driver": DRIVER, "pool": NODE, "device": device}
         claim["status"] = {"allocation": {"devices": {"results": [result]}}}
         self.api.ok("PUT", f"{CLAIMS}/{name}/status", claim)

@@ -14,7 +14,7 @@ from dra_testing.e2e.namespace import Namespace
 from dra_testing.guest import kubernetes_node
 from dra_testing.guest.image import Image
 from dra_testing.guest.qemu import Guest
-from dra_testing.objects import pods
+from dra_testing.objects import builders, pods
 from testcluster import driver_image, fixtures, helm, network
 from testcluster.installation import NAMESPACE
 from testcluster.polling import wait_for
@@ -139,7 +139,7 @@ def cpus_example_values():
 def user_of(claim):
     """A pod with the name of the claim, which has limits of 100m and 32Mi of its own."""
     name = claim["metadata"]["name"]
-    pod = pods.pod(name, {"devices": {"resourceClaimName": name}}, {"main": ["devices"]})
+    pod = pods.sleeping_pod(name, {"devices": {"resourceClaimName": name}}, {"main": ["devices"]})
     resources = pod["spec"]["containers"][0]["resources"]
     resources["requests"] = {"cpu": "10m"}
     resources["limits"] = {"cpu": "100m", "memory": "32Mi"}
@@ -147,16 +147,16 @@ def user_of(claim):
 
 
 def claims():
-    lines = [pods.claim(name, pods.request("line", "host-line")) for name in ADAPTERS]
+    lines = [builders.claim(name, builders.request("line", "host-line")) for name in ADAPTERS]
     for claim, serial in zip(lines, ("METER001", "RELAY002"), strict=True):
         expression = f'device.attributes["host.dragoman.internal"].serial == "{serial}"'
         request = claim["spec"]["devices"]["requests"][0]
         request["exactly"]["selectors"] = [{"cel": {"expression": expression}}]
-    pinned = pods.claim("pinned", pods.request("cpus", "cpus.example.com", count=2))
+    pinned = builders.claim("pinned", builders.request("cpus", "cpus.example.com", count=2))
     pinned["spec"]["devices"]["constraints"] = [
         {"matchAttribute": "resource.kubernetes.io/numaNode"}
     ]
-    return [*lines, pods.claim("gpu", pods.request("gpu")), pinned]
+    return [*lines, builders.claim("gpu", builders.request("gpu")), pinned]
 
 
 @pytest.fixture(scope="module")

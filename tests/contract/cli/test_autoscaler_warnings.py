@@ -7,7 +7,8 @@ import pytest
 import yaml
 
 from dra_testing.api.fault_proxy import FaultProxy
-from dra_testing.programs.command_line import dra, resource_slice
+from dra_testing.objects.builders import resource_slice
+from dra_testing.programs.command_line import dra
 from testcluster import kubeconfig
 
 CONFIG_MAPS = "/api/v1/namespaces/kube-system/configmaps"

@@ -10,7 +10,7 @@ import yaml
 from dra_cli import app
 from dra_testing.api import embedded_api
 from dra_testing.api.fault_proxy import FaultProxy
-from dra_testing.objects.pods import claim, request
+from dra_testing.objects.builders import claim, request
 from dra_testing.plugins.suites import on_version
 from dra_testing.programs.command_line import doctor
 from testcluster import kubeconfig

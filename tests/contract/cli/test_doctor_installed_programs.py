@@ -7,6 +7,7 @@ import pytest
 import yaml
 
 from dra_testing.api.fault_proxy import FaultProxy
+from dra_testing.objects import builders
 from dra_testing.programs import command_line
 from testcluster import kubeconfig
 from testcluster.repository import MANIFESTS
@@ -122,7 +123,7 @@ def test_host_slices_beside_cluster_autoscaler(
         node["spec"] = {"taints": [{"key": taint, "effect": "PreferNoSchedule"}]}
         node["status"] = {"conditions": [{"type": "Ready", "status": "True"}]}
         embedded_api.ok("POST", "/api/v1/nodes", node)
-        published = command_line.resource_slice(name, *devices, driver=driver)
+        published = builders.resource_slice(name, *devices, driver=driver)
         embedded_api.ok("POST", "/apis/resource.k8s.io/v1/resourceslices", published)
     pod = {"metadata": {"name": "scaler", "labels": labels}}
     pod["spec"] = {"containers": [{"name": "main", "image": "image"}]}

@@ -22,8 +22,8 @@ from dra_core.repair import device_repair, repair_policy
 from dra_sandbox.sandbox import NodeFolders, Sandbox
 from dra_testing.api.fault_proxy import FaultProxy
 from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
+from dra_testing.objects.builders import resource
 from dra_testing.programs import command_line
-from dra_testing.programs.command_line import resource
 from testcluster import kubeconfig as kubeconfigs
 from testcluster.api import Api
 from testcluster.cluster import Cluster

@@ -14,7 +14,7 @@ from dra_cli.app import main
 from dra_sandbox.sandbox import Sandbox
 from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
 from dra_testing.driver.slice_watcher import declare_node_allocatable
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from dra_testing.programs.command_line import write
 from testcluster.cluster import Cluster
 from testcluster.fixtures import unique_name
@@ -273,7 +273,7 @@ def test_a_generated_name_and_an_empty_annotation_are_accepted(
     harness = Harness(cluster.api)
     node = harness.node()
     harness.slice(node, "gpu-0")
-    template = pods.template("t", harness.request())
+    template = builders.template("t", harness.request())
     template["metadata"] |= {"namespace": harness.name, "annotations": {"example.com/owner": None}}
     metadata = {"generateName": "train-", "namespace": harness.name}
     spec = pod_spec(from_template("t")) | ANYWHERE

@@ -6,7 +6,8 @@ from importlib.resources import files
 import pytest
 import yaml
 
-from dra_testing.programs.command_line import dra, resource_slice
+from dra_testing.objects.builders import resource_slice
+from dra_testing.programs.command_line import dra
 from testcluster import kubeconfig
 
 HOST = "host.dragoman.internal"

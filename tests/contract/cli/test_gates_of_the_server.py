@@ -3,7 +3,7 @@
 import pytest
 
 from dra_testing.api import embedded_api
-from dra_testing.objects.pods import request
+from dra_testing.objects.builders import request
 from dra_testing.objects.small_clusters import node, template, workload
 from dra_testing.programs.command_line import dra, write
 from testcluster import kubeconfig

@@ -21,7 +21,7 @@ import pytest
 from dra_testing.api.scheduling_harness import RESOURCES, Harness
 from dra_testing.differential.random_workloads import RandomWorkload
 from dra_testing.differential.role_workloads import KINDS, OBSTACLES, RoleWorkload
-from dra_testing.objects.pods import claim
+from dra_testing.objects.builders import claim
 from dra_testing.plugins.soak import FACTOR, cases
 from dra_testing.programs.command_line import dra, write
 from testcluster.cluster import Cluster

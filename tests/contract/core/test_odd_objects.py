@@ -23,7 +23,7 @@ from dra_driver.publishing.usage import AllocationClient
 from dra_service.kube.client import ApiClient
 from dra_service.kube.watch import follow
 from dra_testing.api.fault_proxy import FaultProxy
-from dra_testing.objects import odd_objects, pods
+from dra_testing.objects import builders, odd_objects
 from dra_testing.operator import operator_process
 from dra_testing.operator.operator_process import DRIVER, GROUP, NODE, EvictionHarness
 from dra_testing.plugins.soak import FACTOR
@@ -70,7 +70,7 @@ def cluster(pytestconfig):
         operator_process.install(made)
         amounts = {"allocatable": {"pods": "1000"}, "capacity": {"pods": "1000"}}
         made.api("PATCH", f"/api/v1/nodes/{NODE}/status", {"status": amounts})
-        made.api("POST", f"{GROUP}/deviceclasses", pods.device_class(DRIVER, DRIVER))
+        made.api("POST", f"{GROUP}/deviceclasses", builders.device_class(DRIVER, DRIVER))
         yield made
 
 
@@ -172,7 +172,9 @@ def test_the_objects_of_one_user_stop_nobody(cluster, tmp_path, pytestconfig):
         other.slice("s", {"name": "used"})
         tenant.slice("s", *({"name": f"dev-{number}"} for number in range(min(ROUNDS, 128))))
         other.pod_with("used", "runs")
-        cluster.api("POST", other._claims, pods.claim("waits", pods.request("r", "missing")))
+        cluster.api(
+            "POST", other._claims, builders.claim("waits", builders.request("r", "missing"))
+        )
         waits = {"metadata": {"name": "waits"}, "spec": operator_process.pod_spec("waits")}
         waits["spec"]["tolerations"] = [{"operator": "Exists"}]
         cluster.api("POST", other._pods, waits)

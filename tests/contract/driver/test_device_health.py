@@ -7,7 +7,7 @@ import signal
 import pytest
 
 from dra_sandbox.sandbox import Sandbox
-from dra_testing.objects import pods
+from dra_testing.objects import builders, pods
 from testcluster.api import Api
 from testcluster.polling import wait_for
 
@@ -96,11 +96,11 @@ def node(monkeypatch):
     with Sandbox.start(f"health-{os.getpid()}", nodes=[NODE]) as sandbox:
         monkeypatch.setenv("PYTHONPATH", str(sandbox.folder))
         node = Node(sandbox)
-        gpus = pods.device_class("gpu.example.com", "gpu.example.com")
+        gpus = builders.device_class("gpu.example.com", "gpu.example.com")
         node.api.call("POST", f"{RESOURCES}/deviceclasses", gpus)
-        claim = pods.claim("one", pods.request("gpu"))
+        claim = builders.claim("one", builders.request("gpu"))
         node.api.ok("POST", f"{RESOURCES}/namespaces/default/resourceclaims", claim)
-        user = pods.pod("user", {"gpu": {"resourceClaimName": "one"}}, {"main": ["gpu"]})
+        user = pods.sleeping_pod("user", {"gpu": {"resourceClaimName": "one"}}, {"main": ["gpu"]})
         node.api.ok("POST", PODS, user)
         yield node
 

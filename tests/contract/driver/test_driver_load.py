@@ -11,7 +11,7 @@ from dra_testing.api.fault_proxy import FaultProxy, administrator
 from dra_testing.driver.node_folders import DriverHarness
 from dra_testing.driver.publisher_process import PROGRAM
 from dra_testing.driver.slice_watcher import make_node
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from dra_testing.plugins.soak import FACTOR
 from dra_testing.programs.program import Program
 from testcluster.api import Session
@@ -34,7 +34,7 @@ def others(control_plane):
             pool = {"name": name, "generation": 1, "resourceSliceCount": 1}
             spec = {"driver": DRIVER, "pool": pool, "devices": [{"name": "d"}], **where}
             api.ok("POST", f"{GROUP}/resourceslices", {"metadata": {"name": name}, "spec": spec})
-            api.ok("POST", CLAIMS, pods.claim(name, pods.request("r")))
+            api.ok("POST", CLAIMS, builders.claim(name, builders.request("r")))
 
     with contextlib.closing(Session(control_plane.client)) as api:
         yield add

@@ -22,7 +22,7 @@ from dra_operator import api as operator_api
 from dra_operator import deprecated
 from dra_operator.process import config
 from dra_sandbox.sandbox import Sandbox
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from dra_testing.operator.operator_process import GROUP, pod_spec
 from dra_testing.programs.program import Program
 from testcluster.api import Api
@@ -71,8 +71,8 @@ def on_node(sandbox):
 
 
 def run_pod(api, name, driver):
-    api.ok("POST", f"{GROUP}/deviceclasses", pods.device_class(driver, driver))
-    api.ok("POST", CLAIMS, pods.claim(name, pods.request("r", driver)))
+    api.ok("POST", f"{GROUP}/deviceclasses", builders.device_class(driver, driver))
+    api.ok("POST", CLAIMS, builders.claim(name, builders.request("r", driver)))
     api.ok("POST", PODS, {"metadata": {"name": name}, "spec": pod_spec(name)})
     wait_for(
         "the pod runs",
@@ -192,7 +192,10 @@ def dra(*arguments, stdin=""):
 
 
 def test_old_keys_of_dra_lint():
-    documents = {"apiVersion": "v1", "kind": "Secret"}, pods.claim("no_name", pods.request("r"))
+    documents = (
+        {"apiVersion": "v1", "kind": "Secret"},
+        builders.claim("no_name", builders.request("r")),
+    )
     report = dra("lint", "-f", "-", "-o", "json", stdin="\n---\n".join(map(json.dumps, documents)))
     assert report["objects"]["passedOver"] == 1
     assert [f["source"] for f in report["findings"]] == ["standard input, document 2"]

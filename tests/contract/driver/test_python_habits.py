@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from dra_sandbox import pytest_plugin
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from dra_testing.operator.operator_process import pod_spec
 from dra_testing.programs.program import Program
 
@@ -78,7 +78,7 @@ def sandbox(request, tmp_path_factory):
     (folder / "config.yaml").write_text("\n".join(["options:", *lines]))
     with pytest_plugin.running(request) as sandbox:
         driver = sandbox.run_driver("node-1", folder / "mine.py", config=folder / "config.yaml")
-        sandbox.apply(pods.device_class("mine", "my.example.com"))
+        sandbox.apply(builders.device_class("mine", "my.example.com"))
         sandbox.wait("devices are published", lambda: {"plain", "attached"} <= {*devices(sandbox)})
         yield sandbox
         driver.kill()  # The sandbox would wait in vain for its unprepare.
@@ -90,11 +90,11 @@ def devices(sandbox):
 
 
 def create_pod(sandbox, name, *, plain):
-    request = pods.request("r", "mine")
+    request = builders.request("r", "mine")
     expression = f"has(device.attributes['my.example.com'].pci) == {json.dumps(plain)}"
     request["exactly"]["selectors"] = [{"cel": {"expression": expression}}]
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": pod_spec(name)}
-    sandbox.apply(pods.claim(name, request), pod)
+    sandbox.apply(builders.claim(name, request), pod)
 
 
 def operator(sandbox, folder, member):

@@ -14,7 +14,7 @@ import pytest
 from dra_core.control.maintenance import KIND
 from dra_sandbox.sandbox import Sandbox
 from dra_testing.api.fault_proxy import FaultProxy
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from dra_testing.operator.operator_process import pod_spec
 from dra_testing.programs import command_line, prometheus
 from dra_testing.sample_drivers import library_driver
@@ -76,7 +76,7 @@ class Site:
         self.proxy = FaultProxy(self.sandbox.kubeconfig, folder)
         stack.callback(self.proxy.close)
         self.start_driver()
-        self.sandbox.apply(pods.device_class("cards", DRIVER))
+        self.sandbox.apply(builders.device_class("cards", DRIVER))
         (folder / "handlers.py").write_text(HANDLERS)
         self.operators = {}
         for name in ("operator-a", "operator-b"):
@@ -121,7 +121,7 @@ class Site:
     def create_pod(self, name, device_class="cards", config=()):
         metadata = {"name": name, "labels": {"app": name}}
         pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": pod_spec(name)}
-        claim = pods.claim(name, pods.request("r", device_class))
+        claim = builders.claim(name, builders.request("r", device_class))
         claim["spec"]["devices"]["config"] = list(config)
         self.sandbox.apply(claim, pod)
 
@@ -238,7 +238,7 @@ def check_dashboard(site):
     spec["pool"] = {"name": "fabric", "generation": 1, "resourceSliceCount": 1}
     kind = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice"}
     site.sandbox.apply({**kind, "metadata": {"name": "fabric"}, "spec": spec})
-    site.sandbox.apply(pods.device_class("fabric", "fabric.example.com"))
+    site.sandbox.apply(builders.device_class("fabric", "fabric.example.com"))
     for name in ("first", "second"):  # one waits for the condition, and one for a device
         site.create_pod(name, "fabric")
     site.wait_query('dra_operator_claims_awaiting_binding{driver="fabric.example.com"} == 1')
@@ -326,7 +326,7 @@ def test_invalid_parameters_alert_only_if_they_are_in_a_device_class(tmp_path):
         assert not site.prometheus.query(f'{attempts}{{result="failed"}} > 0')
         assert not site.prometheus.query("dra_driver_claim_repeated_failures_total > 0")
 
-        broken_class = pods.device_class("broken", DRIVER)
+        broken_class = builders.device_class("broken", DRIVER)
         broken_class["spec"]["config"] = config
         site.sandbox.apply(broken_class)
         site.create_pod("victim", "broken")

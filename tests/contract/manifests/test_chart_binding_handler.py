@@ -8,7 +8,7 @@ import yaml
 
 from dra_testing.api.scheduling_harness import RESOURCES, Harness, pod_spec
 from dra_testing.e2e import advice
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from dra_testing.operator.faulty_operator import LONG
 from dra_testing.operator.kopf_replica import WAYS, HandlersHarness, Replica
 from testcluster import helm
@@ -56,7 +56,7 @@ def publish(cluster, devices_by_driver):
     harness = Harness(cluster.api)
     node = harness.node()
     for driver, devices in devices_by_driver.items():
-        cluster.api("POST", f"{RESOURCES}/deviceclasses", pods.device_class(driver, driver))
+        cluster.api("POST", f"{RESOURCES}/deviceclasses", builders.device_class(driver, driver))
         pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
         spec = {"driver": driver, "pool": pool, "nodeName": node, "devices": devices}
         body = {"metadata": {"name": driver}, "spec": spec}
@@ -71,7 +71,7 @@ class User:
         claims = f"{RESOURCES}/namespaces/{namespace}/resourceclaims"
         self.claim = f"{claims}/{name}"
         self._pod = f"/api/v1/namespaces/{namespace}/pods/{name}"
-        cluster.api("POST", claims, pods.claim(name, *requests))
+        cluster.api("POST", claims, builders.claim(name, *requests))
         spec = pod_spec({"name": "c", "resourceClaimName": name})
         spec["tolerations"] = [{"operator": "Exists"}]
         body = {"metadata": {"name": name}, "spec": spec}
@@ -100,8 +100,10 @@ def test_the_pod_waits_until_the_handler_has_the_permission(cluster, tmp_path):
     install(cluster)
     shared = device("fpga-0", APPROVED, allowMultipleAllocations=True)
     publish(cluster, {DRIVER: [shared]})
-    outsider = User(cluster, "default", "outsider", pods.request("a", DRIVER))
-    user = User(cluster, "lab", "user", pods.request("a", DRIVER), pods.request("b", DRIVER))
+    outsider = User(cluster, "default", "outsider", builders.request("a", DRIVER))
+    user = User(
+        cluster, "lab", "user", builders.request("a", DRIVER), builders.request("b", DRIVER)
+    )
     with operator(cluster, tmp_path) as replica:
         replica.wait_printed("Handler 'approve' succeeded", times=2)
         assert replica.stop() == 0
@@ -121,7 +123,7 @@ def test_the_handler_adds_only_its_own_condition_and_keeps_other_entries(cluster
     install(cluster, **VALUES["operator"])
     own_devices = [device("powered", APPROVED, POWERED), device("bare", APPROVED), device("plain")]
     publish(cluster, {DRIVER: own_devices, OTHER_DRIVER: [device("foreign", APPROVED)]})
-    requests = pods.request("a", DRIVER, count=3), pods.request("b", OTHER_DRIVER)
+    requests = builders.request("a", DRIVER, count=3), builders.request("b", OTHER_DRIVER)
     user = User(cluster, "lab", "user", *requests)
     entries = {
         result["device"]: {key: result[key] for key in ("driver", "pool", "device")}

@@ -16,8 +16,9 @@ import yaml
 from dra_core.control import maintenance
 from dra_core.repair.repair_policy import PATH
 from dra_testing.api.scheduling_harness import RESOURCES
+from dra_testing.objects.builders import resource, resource_slice
 from dra_testing.operator import operator_process
-from dra_testing.programs.command_line import dra, resource, resource_slice
+from dra_testing.programs.command_line import dra
 from dra_testing.programs.promtool import find_promtool
 from dra_testing.repair.card_simulation import DRIVER, Card
 from dra_testing.repair.nvidia_simulation import NO_FAULT_OF_THE_CARD, RECIPES

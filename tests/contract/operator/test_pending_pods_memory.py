@@ -4,10 +4,10 @@ import sys
 
 import pytest
 
-from dra_testing.objects import large_objects, pods
+from dra_testing.objects import builders, large_objects
+from dra_testing.objects.builders import resource_slice
 from dra_testing.objects.large_objects import compact, peak_mib
 from dra_testing.operator.operator_process import Operator, pod_spec
-from dra_testing.programs.command_line import resource_slice
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 
@@ -70,7 +70,7 @@ def create_pending(api, name, claim=None, claim_names=None, **metadata):
 
 def create_class_and_device(api):
     api.ok("POST", "/api/v1/namespaces", {"metadata": {"name": "a"}})
-    api.ok("POST", "/apis/resource.k8s.io/v1/deviceclasses", pods.device_class("any", "d.io"))
+    api.ok("POST", "/apis/resource.k8s.io/v1/deviceclasses", builders.device_class("any", "d.io"))
     published = resource_slice("n1", {"name": "gpu-0"}, driver="d.io")
     api.ok("POST", "/apis/resource.k8s.io/v1/resourceslices", published)
 

@@ -9,7 +9,7 @@ import threading
 import pytest
 
 from dra_docs import sessions
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from dra_testing.programs.command_line import dra
 from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY
@@ -55,7 +55,7 @@ def test_the_handler_of_the_readme_labels_a_claim(environment, dra_sandbox, tmp_
     subprocess.run(["sh", "-c", save.command], cwd=tmp_path, check=True)
     environment["KUBECONFIG"] = str(dra_sandbox.kubeconfig)
     environment["DRA_OPERATOR_LEADER_ELECTION"] = "false"
-    dra_sandbox.apply(pods.claim("new", pods.request("r", "any")))
+    dra_sandbox.apply(builders.claim("new", builders.request("r", "any")))
 
     def team():
         (claim,) = dra_sandbox.objects("resourceclaims")

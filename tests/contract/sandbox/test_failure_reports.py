@@ -30,13 +30,13 @@ class Broken:
 """
 TEST = """
 from broken import Broken
-from dra_testing.objects import pods
+from dra_testing.objects import builders, pods
 
 def test_it(dra_sandbox):
     dra_sandbox.run_driver("node-1", Broken)
-    claim = pods.claim("c", pods.request("r", "any"))
-    pod = pods.pod("p", {"c": {"resourceClaimName": "c"}}, {"main": ["c"]})
-    dra_sandbox.apply(pods.device_class("any", "broken.example.com"), claim, pod)
+    claim = builders.claim("c", builders.request("r", "any"))
+    pod = pods.sleeping_pod("p", {"c": {"resourceClaimName": "c"}}, {"main": ["c"]})
+    dra_sandbox.apply(builders.device_class("any", "broken.example.com"), claim, pod)
     log = "Broken-driver-node-1"
     dra_sandbox.wait("three attempts", lambda: dra_sandbox.log(log).count("the slip") >= 3)
     assert False

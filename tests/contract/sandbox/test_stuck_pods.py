@@ -4,8 +4,8 @@ import pytest
 
 from dra_sandbox import pytest_plugin
 from dra_sandbox.sandbox import SandboxFailed
-from dra_testing.objects import pods
-from dra_testing.programs.command_line import resource_slice
+from dra_testing.objects import builders, pods
+from dra_testing.objects.builders import resource_slice
 
 pytestmark = pytest.mark.slow
 
@@ -14,12 +14,12 @@ pytestmark = pytest.mark.slow
 def sandbox(request):
     with pytest_plugin.running(request) as sandbox:
         sandbox.run_driver("node-1", "gpu")
-        sandbox.apply(pods.device_class("gpu.example.com", "gpu.example.com"))
+        sandbox.apply(builders.device_class("gpu.example.com", "gpu.example.com"))
         yield sandbox
 
 
 def pod_with_finalizer(name):
-    pod = pods.pod(name, {"gpu": {"resourceClaimName": name}}, {"app": ["gpu"]})
+    pod = pods.sleeping_pod(name, {"gpu": {"resourceClaimName": name}}, {"app": ["gpu"]})
     pod["metadata"]["finalizers"] = ["example.com/keep"]
     return pod
 
@@ -42,7 +42,7 @@ def test_a_deleted_pod_fails_and_frees_its_device(sandbox):
         {"name": "setup", "image": "none"},
         {"name": "sidecar", "image": "none", "restartPolicy": "Always"},
     ]
-    sandbox.apply(pods.claim("running", pods.request("gpu")), pod)
+    sandbox.apply(builders.claim("running", builders.request("gpu")), pod)
     sandbox.wait_for_pod("running")
 
     status = delete(sandbox, "running")
@@ -65,14 +65,14 @@ def test_a_deleted_pod_that_never_started_fails(sandbox):
 def test_a_deleted_pod_that_had_succeeded_keeps_its_phase(sandbox):
     pod = pod_with_finalizer("done")
     pod["metadata"]["annotations"] = {"sandbox.dragoman.internal/exit-code": "0"}
-    sandbox.apply(pods.claim("done", pods.request("gpu")), pod)
+    sandbox.apply(builders.claim("done", builders.request("gpu")), pod)
     sandbox.wait("it ends", lambda: sandbox.get("Pod", "done")["status"]["phase"] == "Succeeded")
     assert delete(sandbox, "done")["phase"] == "Succeeded"
 
 
 def test_the_error_for_a_pending_pod_says_what_is_missing(sandbox):
-    request = pods.request("gpu", selectors=[{"cel": {"expression": "false"}}])
-    sandbox.apply(pods.claim("picky", request), pod_with_finalizer("picky"))
+    request = builders.request("gpu", selectors=[{"cel": {"expression": "false"}}])
+    sandbox.apply(builders.claim("picky", request), pod_with_finalizer("picky"))
     sandbox.wait("the scheduler has tried", lambda: "select" in "".join(sandbox.events("picky")))
     with pytest.raises(SandboxFailed) as error:
         sandbox.wait_for_pod("picky", timeout=0.1)
@@ -85,9 +85,9 @@ def test_a_pod_whose_driver_has_never_registered_can_be_deleted(sandbox):
     driver = "absent.example.com"
     sandbox.apply(
         resource_slice("node-1", {"name": "card"}, driver=driver),
-        pods.device_class(driver, driver),
-        pods.claim("waiting", pods.request("r", driver)),
-        pods.pod("waiting", {"r": {"resourceClaimName": "waiting"}}, {"app": ["r"]}),
+        builders.device_class(driver, driver),
+        builders.claim("waiting", builders.request("r", driver)),
+        pods.sleeping_pod("waiting", {"r": {"resourceClaimName": "waiting"}}, {"app": ["r"]}),
     )
     sandbox.wait("the kubelet tries", lambda: "is not registered" in str(sandbox.events("waiting")))
 

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from dra_docs import sessions
-from dra_testing.objects import pods
+from dra_testing.objects import builders, pods
 from testcluster import build
 from testcluster.errors import Unavailable
 from testcluster.progress import Progress
@@ -105,7 +105,7 @@ def test_a_page_that_shows_another_result_fails(text, short_path):
 
 @pytest.mark.slow
 def test_kopf_handlers_stay_away_from_the_cluster_of_the_shell(dra_sandbox, short_path):
-    dra_sandbox.apply(pods.claim("of-the-shell", pods.request("r", "any")))
+    dra_sandbox.apply(builders.claim("of-the-shell", builders.request("r", "any")))
     before = dra_sandbox.objects("resourceclaims")
     export = sessions.Step("", f"export KUBECONFIG={dra_sandbox.kubeconfig}")
     follow([export, *steps_without_kubectl(KOPF)], short_path)
@@ -195,11 +195,13 @@ def test_the_request_policy_of_the_page_gives_the_amounts_that_it_names(dra_sand
     (policy,) = (code for code in blocks("docs/build/publishing.md", "python") if "Policy" in code)
     (tmp_path / "shared.py").write_text(my_driver + policy + SHARED_DRIVER)
     dra_sandbox.run_driver("node-1", tmp_path / "shared.py")
-    dra_sandbox.apply(pods.device_class("mine", "my.example.com"))
+    dra_sandbox.apply(builders.device_class("mine", "my.example.com"))
     amounts = {"default": {}, "rounded": {"memory": "3Gi"}, "large": {"memory": "9Gi"}}
     for name, requests in amounts.items():
-        claim = pods.claim(name, pods.request("r", "mine", capacity={"requests": requests}))
-        dra_sandbox.apply(claim, pods.pod(name, {"c": {"resourceClaimName": name}}, {"a": ["c"]}))
+        claim = builders.claim(name, builders.request("r", "mine", capacity={"requests": requests}))
+        dra_sandbox.apply(
+            claim, pods.sleeping_pod(name, {"c": {"resourceClaimName": name}}, {"a": ["c"]})
+        )
     assert dra_sandbox.container("default").env == {"MEMORY": "2Gi"}
     assert dra_sandbox.container("rounded").env == {"MEMORY": "4Gi"}
     dra_sandbox.wait("9Gi is refused", lambda: "capacity" in "".join(dra_sandbox.events("large")))

@@ -11,7 +11,7 @@ from dra_core.allocation.allocator.devices import Devices
 from dra_core.errors import InvalidObject
 from dra_core.model.devices import Counter, CounterConsumption, Device
 from dra_core.model.slices import CounterSet
-from dra_testing.programs.command_line import resource_slice
+from dra_testing.objects.builders import resource_slice
 
 PARTITION = {
     "name": "a",

@@ -12,7 +12,8 @@ from dra_core.repair import repair_policy
 from dra_core.repair.repair_progress import STORED_FIELDS
 from dra_core.repair.repair_states import Phase, Reason
 from dra_operator.repair.record_status import Ending
-from dra_testing.programs.command_line import dra, resource
+from dra_testing.objects.builders import resource
+from dra_testing.programs.command_line import dra
 from dra_testing.repair.record_store import schema_of
 from testcluster.repository import REPOSITORY
 

@@ -21,8 +21,8 @@ from dra_operator.cache.cluster import ClusterCache
 from dra_operator.eviction.taint_client import TaintClient
 from dra_operator.process.events import KubeEventRecorder
 from dra_testing.api.recording_client import RecordingClient
+from dra_testing.objects.builders import resource_slice
 from dra_testing.operator.attaching_simulation import READY, T0, SimulationHarness, device, result
-from dra_testing.programs.command_line import resource_slice
 
 DEVICE = device("gpu-0")
 TAINT = DeviceTaint("bad", "NoExecute", "hot")

@@ -9,7 +9,7 @@ from dra_operator.cache.store import Store
 from dra_operator.controllers import device_counts
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, PODS
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from dra_testing.programs.metric_values import values
 
 PENDING = "pending_wait_seconds/ml/gpu"
@@ -31,7 +31,7 @@ class Replica:
         self.store.handle(PODS, "MODIFIED", {"metadata": metadata, "spec": spec})
 
     def claim(self, name, device_class="gpu", **status):
-        claim = pods.claim(name, pods.request("r", device_class))
+        claim = builders.claim(name, builders.request("r", device_class))
         claim["metadata"].update(namespace="ml", uid=f"claim-{name}")
         self.store.handle(CLAIMS, "MODIFIED", claim | {"status": status})
 

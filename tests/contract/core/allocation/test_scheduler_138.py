@@ -13,9 +13,9 @@ import pytest
 from dra_core.cluster.snapshot import HEADER
 from dra_core.wire.pods import condition_of
 from dra_core.workloads import quotas
-from dra_testing.objects.pods import device_class, request
+from dra_testing.objects.builders import device_class, request, resource
 from dra_testing.plugins.suites import on_version
-from dra_testing.programs.command_line import dra, resource, write
+from dra_testing.programs.command_line import dra, write
 from testcluster.polling import wait_for
 
 VERSIONS = ("1.37", "1.38")

@@ -17,7 +17,9 @@ from dra_core.validation.claims import validate_template_update
 from dra_core.validation.objects import validate_create
 from dra_service.kube import snapshots
 from dra_testing.differential.server_validation import path_of
-from dra_testing.objects.pods import claim, device_class, pod, request
+from dra_testing.objects import builders
+from dra_testing.objects.builders import claim, device_class, request
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.plugins.suites import on_version
 from dra_testing.programs import command_line
 
@@ -177,7 +179,7 @@ def test_warnings_that_no_longer_apply(tmp_path, version, warns):
         needing("cpu", mapping={"deviceMultiplier": "1"}),
         device_class(DRIVER, DRIVER),
         monitor,
-        command_line.resource("Pod", "p", spec, "v1"),
+        builders.resource("Pod", "p", spec, "v1"),
     )
     gates = "--feature-gates=DRANodeAllocatableResources=true"
     printed = command_line.dra("lint", "-f", file, "--kubernetes-version", version, gates).out
@@ -235,7 +237,7 @@ def test_the_tools_say_what_they_do_not_evaluate(command):
 
 @pytest.mark.slow
 def test_an_extended_resource_requests_the_capacity_of_its_class():
-    wanted = pod("p", {}, {"a": []})
+    wanted = sleeping_pod("p", {}, {"a": []})
     wanted["spec"]["containers"][0]["resources"] = {"limits": {"example.com/gpu": "1"}}
     objects = [wanted, with_device(capacity={"memory": {"value": "1Gi"}})]
     assert "does not fit" in dra("explain", "pod/p", objects=[*objects, extended(memory="2Gi")])
@@ -244,7 +246,9 @@ def test_an_extended_resource_requests_the_capacity_of_its_class():
 
 def test_node_resources_of_a_pod_count_once():
     extra = [{"containerName": name, "requests": {"cpu": "2"}} for name in ("", "a")]
-    running = pod("p", {}, {"a": []}) | {"status": {"extraNodeAllocatableResources": extra}}
+    running = sleeping_pod("p", {}, {"a": []}) | {
+        "status": {"extraNodeAllocatableResources": extra}
+    }
     assert requests(running)["cpu"] == 2 * 10**9
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from dra_sandbox.sandbox import Sandbox
 from dra_testing.driver.node_folders import VENDOR, VENDOR_PROGRAM
-from dra_testing.objects import pods
+from dra_testing.objects import builders, pods
 from dra_testing.sample_drivers.vendor_driver import VendorDriver
 from testcluster.api import Api
 from testcluster.polling import wait_for
@@ -28,7 +28,7 @@ def calls(folder):
 
 
 def user(name):
-    return pods.pod(name, {"r": {"resourceClaimName": "card"}}, {"a": ["r"]})
+    return pods.sleeping_pod(name, {"r": {"resourceClaimName": "card"}}, {"a": ["r"]})
 
 
 @contextlib.contextmanager
@@ -37,8 +37,8 @@ def joined_claim(folder, version):
     with Sandbox.start("join", nodes=(NODE,), version=version) as sandbox:
         options = {"folder": str(folder)}
         sandbox.run_driver(NODE, VendorDriver, options, environment=VENDOR_PROGRAM["environment"])
-        sandbox.apply(pods.device_class(VENDOR, VENDOR))
-        sandbox.apply(pods.claim("card", pods.request("r", VENDOR)), user("old"))
+        sandbox.apply(builders.device_class(VENDOR, VENDOR))
+        sandbox.apply(builders.claim("card", builders.request("r", VENDOR)), user("old"))
         sandbox.wait_for_pod("old")
         (folder / "busy").touch()
         Api(sandbox.url).ok("DELETE", "/api/v1/namespaces/default/pods/old")

@@ -9,8 +9,9 @@ import pytest
 from dra_sandbox.sandbox import Sandbox
 from dra_testing.host.host_driver import DRIVER, OnTree
 from dra_testing.host.host_tree import HostTree
-from dra_testing.objects import pods
-from dra_testing.programs.command_line import dra, resource_slice
+from dra_testing.objects import builders, pods
+from dra_testing.objects.builders import resource_slice
+from dra_testing.programs.command_line import dra
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.slow
@@ -42,9 +43,9 @@ def run_driver(sandbox, tree):
 def start_pod(sandbox, name, device_set):
     selector = {"cel": {"expression": f"device.attributes['{DRIVER}'].set == '{device_set}'"}}
     sandbox.apply(
-        pods.device_class("host", DRIVER),
-        pods.claim(name, pods.request("r", "host", selectors=[selector])),
-        pods.pod(name, {"r": {"resourceClaimName": name}}, {"a": ["r"]}),
+        builders.device_class("host", DRIVER),
+        builders.claim(name, builders.request("r", "host", selectors=[selector])),
+        pods.sleeping_pod(name, {"r": {"resourceClaimName": name}}, {"a": ["r"]}),
     )
 
 

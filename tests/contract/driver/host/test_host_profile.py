@@ -18,7 +18,7 @@ import yaml
 from dra_sandbox.sandbox import Sandbox
 from dra_testing.host.host_driver import OnTree
 from dra_testing.host.host_kernel import Kernel
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from testcluster.api import Api
 from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY, TEST_DATA
@@ -276,7 +276,7 @@ def test_a_gpu_is_withheld_while_another_driver_has_it(machine: Machine) -> None
     machine.configure(gpu={"cdi": "nvidia.com/gpu=*"})
     offers(**{names[0]: ["NoSchedule"], names[2]: []})
 
-    claim = machine.api.ok("POST", CLAIMS, pods.claim("theirs", pods.request("gpu")))
+    claim = machine.api.ok("POST", CLAIMS, builders.claim("theirs", builders.request("gpu")))
     result = {"request": "gpu", "driver": "gpu.nvidia.com", "pool": NODE, "device": "gpu-1"}
     reserved = [{"apiGroup": "example.com", "resource": "jobs", "name": "a", "uid": "a"}]
     claim["status"] = {"allocation": {"devices": {"results": [result]}}, "reservedFor": reserved}

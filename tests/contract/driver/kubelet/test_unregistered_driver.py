@@ -10,7 +10,7 @@ import pytest
 from dra_driver.kubelet.registration_wait import RegistrationWait
 from dra_sandbox import pytest_plugin
 from dra_testing.driver.kubelet import Kubelet
-from dra_testing.objects import pods
+from dra_testing.objects import builders, pods
 from dra_testing.programs.command_line import dra
 from testcluster.polling import wait_for
 
@@ -43,9 +43,11 @@ def test_it_says_so_and_offers_nothing_until_it_is_registered(sandbox, start_dri
     earlier = start()
     earlier.wait_for("slices synchronized")
     earlier.stop()
-    sandbox.apply(json.dumps(pods.device_class(DRIVER, DRIVER)))
-    sandbox.apply(json.dumps(pods.claim("one", pods.request("gpu"))))
-    sandbox.apply(json.dumps(pods.pod("p", {"c": {"resourceClaimName": "one"}}, {"a": ["c"]})))
+    sandbox.apply(json.dumps(builders.device_class(DRIVER, DRIVER)))
+    sandbox.apply(json.dumps(builders.claim("one", builders.request("gpu"))))
+    sandbox.apply(
+        json.dumps(pods.sleeping_pod("p", {"c": {"resourceClaimName": "one"}}, {"a": ["c"]}))
+    )
     wait_for("an allocation", lambda: sandbox.objects("ResourceClaim")[0]["status"]["allocation"])
 
     driver = start("--registration-timeout=0.1")

@@ -7,7 +7,7 @@ import pytest
 from dra_cli import app
 from dra_sandbox import pytest_plugin
 from dra_testing.driver.node_folders import VENDOR_PROGRAM
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.slow
@@ -55,8 +55,8 @@ def test_it_is_not_ready_and_the_commands_say_why(sandbox, start_driver, tmp_pat
     new.wait_for("slices synchronized")
     assert is_rejected(new)
 
-    sandbox.apply(json.dumps(pods.device_class("gpu.example.com", DRIVER)))
-    sandbox.apply(json.dumps(pods.claim("one", pods.request("gpu"))))
+    sandbox.apply(json.dumps(builders.device_class("gpu.example.com", DRIVER)))
+    sandbox.apply(json.dumps(builders.claim("one", builders.request("gpu"))))
     wait_for("the Event", lambda: QUOTE in dra("doctor"), interval=0.5)
     assert "no hardware" not in dra("doctor", "--min-age=0")
     dra("snapshot", str(tmp_path / "all.json"))

@@ -25,7 +25,7 @@ from dra_core.names import ClaimUID, DriverName
 from dra_operator.attaching.api_clients import ClaimStatusClient
 from dra_service.kube.client import ApiClient
 from dra_testing.api.fault_proxy import FaultProxy
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from dra_testing.operator import attaching_processes
 from dra_testing.operator.attaching_processes import (
     DRIVER,
@@ -214,7 +214,7 @@ def test_a_tainted_device_is_replaced_while_the_pod_waits_for_another_claim(
     harness.slice(2)
     harness.slice(1, OTHER)  # which nobody attaches
     for name, driver in (("a", DRIVER), ("slow", OTHER)):
-        claim = pods.claim(name, pods.request("r", driver))
+        claim = builders.claim(name, builders.request("r", driver))
         api("POST", f"{GROUP}/namespaces/{harness.name}/resourceclaims", claim)
     spec = pod_spec("a")
     spec["resourceClaims"].append({"name": "y", "resourceClaimName": "slow"})
@@ -335,7 +335,7 @@ def test_both_replicas_of_a_plain_deployment_get_a_shareable_device(
     """The scheduler spreads them over the nodes, and gives both the first device."""
     harness.slice(2, allowMultipleAllocations=True)
     named, labels = {"metadata": {"name": "app"}}, {"app": "a"}
-    claim = pods.claim("app", pods.request("r", DRIVER))
+    claim = builders.claim("app", builders.request("r", DRIVER))
     templates = f"{GROUP}/namespaces/{harness.name}/resourceclaimtemplates"
     cluster.api("POST", templates, named | {"spec": {"spec": claim["spec"]}})
     pod = pod_spec("") | {"resourceClaims": [{"name": "x", "resourceClaimTemplateName": "app"}]}

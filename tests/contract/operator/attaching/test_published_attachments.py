@@ -7,7 +7,7 @@ import pytest
 
 from dra_sandbox.sandbox import Sandbox
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects import pods
+from dra_testing.objects import builders, pods
 from dra_testing.operator import attaching_processes, operator_process
 from dra_testing.operator.attaching_processes import DRIVER, NODES, FabricProcess
 from dra_testing.operator.operator_process import GROUP
@@ -50,7 +50,9 @@ def cluster(make_control_plane, fabric, tmp_path):
 def deployment():
     """Each new pod prefers the empty node, so no rollout finishes by luck."""
     labels = {"app": "app"}
-    spec = pods.pod("app", {"c": {"resourceClaimTemplateName": "share"}}, {"a": ["c"]})["spec"]
+    spec = pods.sleeping_pod("app", {"c": {"resourceClaimTemplateName": "share"}}, {"a": ["c"]})[
+        "spec"
+    ]
     term = {"labelSelector": {"matchLabels": labels}, "topologyKey": "kubernetes.io/hostname"}
     preferred = [{"weight": 100, "podAffinityTerm": term}]
     spec["affinity"] = {
@@ -77,8 +79,8 @@ def test_rolling_updates_finish_on_the_node_that_has_the_device(cluster, fabric)
 
     wait_for("the free device is published", lambda: published() == ["all nodes"], 60)
     namespace = Namespace(cluster, "shared")
-    share = pods.template("share", pods.request("r", DRIVER))
-    namespace.apply(pods.device_class(DRIVER, DRIVER), share, deployment())
+    share = builders.template("share", builders.request("r", DRIVER))
+    namespace.apply(builders.device_class(DRIVER, DRIVER), share, deployment())
     wait_rolled_out()
     (attachment,) = fabric.attachments()
     wait_for("its node is published", lambda: published() == [attachment.node], 60)

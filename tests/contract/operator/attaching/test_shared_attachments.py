@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from dra_testing.operator.attaching_processes import DRIVER, FabricProcess
 from dra_testing.operator.operator_process import GROUP, pod_spec
 from testcluster.api import Api
@@ -27,7 +27,7 @@ def fabric(dra_sandbox, tmp_path):
 
 
 def run_pod(api, name, **request):
-    api.ok("POST", CLAIMS, pods.claim(name, pods.request("r", DRIVER, **request)))
+    api.ok("POST", CLAIMS, builders.claim(name, builders.request("r", DRIVER, **request)))
     spec = pod_spec(name) | {"nodeSelector": {"kubernetes.io/hostname": "node-1"}}
     api.ok("POST", PODS, {"metadata": {"name": name}, "spec": spec})
     path = f"{PODS}/{name}"
@@ -45,7 +45,7 @@ def test_the_node_confirms_the_device_for_each_claim(dra_sandbox, fabric):
     api = Api(dra_sandbox.url)
     labels = {"resource.kubernetes.io/admin-access": "true"}
     api.ok("POST", "/api/v1/namespaces", {"metadata": {"name": "shared", "labels": labels}})
-    api.ok("POST", f"{GROUP}/deviceclasses", pods.device_class(DRIVER, DRIVER))
+    api.ok("POST", f"{GROUP}/deviceclasses", builders.device_class(DRIVER, DRIVER))
     run_pod(api, "first")
     run_pod(api, "monitor", adminAccess=True)
     end_pod(api, "first")

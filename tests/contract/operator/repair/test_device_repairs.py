@@ -9,10 +9,11 @@ import pytest
 from dra_core.control import maintenance
 from dra_core.repair import device_repair, repair_policy
 from dra_testing.api.scheduling_harness import RESOURCES
-from dra_testing.objects import pods
+from dra_testing.objects import builders
+from dra_testing.objects.builders import resource_slice
 from dra_testing.operator import operator_process
 from dra_testing.operator.operator_process import USER
-from dra_testing.programs.command_line import dra, resource_slice
+from dra_testing.programs.command_line import dra
 from dra_testing.repair.card_simulation import DRIVER, XID, Card
 from dra_testing.repair.nvidia_simulation import RECIPES
 from testcluster.errors import ApiError
@@ -177,7 +178,9 @@ def test_the_operator_may_change_nothing_else_of_a_node(cluster, patch):
 
 def test_only_the_monitors_claims_get_tolerations(cluster, tmp_path):
     def effects(namespace):
-        body = pods.claim("c", pods.request("own"), pods.request("all", adminAccess=True))
+        body = builders.claim(
+            "c", builders.request("own"), builders.request("all", adminAccess=True)
+        )
         path = f"{RESOURCES}/namespaces/{namespace}/resourceclaims?dryRun=All"
         requests = cluster.api("POST", path, body)["spec"]["devices"]["requests"]
         return [[item["effect"] for item in r["exactly"].get("tolerations", ())] for r in requests]

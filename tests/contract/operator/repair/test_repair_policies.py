@@ -12,7 +12,7 @@ from dra_core.control import maintenance
 from dra_core.repair.repair_policy import KIND, PATH
 from dra_sandbox.sandbox import Sandbox
 from dra_testing.api.scheduling_harness import RESOURCES
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from dra_testing.operator import operator_process
 from dra_testing.operator.operator_process import pod_spec
 from dra_testing.plugins.suites import on_version
@@ -214,8 +214,8 @@ def test_a_drain_notices_a_dead_operator_and_trusts_no_old_status(monkeypatch):
     with Sandbox.start(fixtures.unique_name("r"), nodes=["n"]) as sandbox:
         api, flag = Api(sandbox.url).ok, f"--kubeconfig={sandbox.kubeconfig}"
         publish(SimpleNamespace(api=api), "gpu.example.com", "n", gpus(2, failed=False))
-        sandbox.apply(pods.device_class("any", "gpu.example.com"))
-        sandbox.apply(pods.claim("c", pods.request("r", "any")))
+        sandbox.apply(builders.device_class("any", "gpu.example.com"))
+        sandbox.apply(builders.claim("c", builders.request("r", "any")))
         sandbox.apply(
             {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": pod_spec("c")}
         )

@@ -16,7 +16,8 @@ from dra_sandbox.checks.outcomes import Result
 from dra_sandbox.checks.trial import Settings, Trial
 from dra_sandbox.sandbox import Sandbox, remove
 from dra_testing.driver.node_folders import GO_DRIVER, VENDOR_PROGRAM
-from dra_testing.programs.command_line import dra, resource
+from dra_testing.objects.builders import resource
+from dra_testing.programs.command_line import dra
 from dra_testing.sample_drivers import planted_bugs
 from testcluster import build
 from testcluster.polling import wait_for

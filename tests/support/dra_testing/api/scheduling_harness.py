@@ -12,7 +12,7 @@ from typing import Any, Protocol
 
 from dra_sandbox import controllers, scheduler
 from dra_sandbox.client import AsyncApiClient
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from testcluster.errors import NotFound
 from testcluster.polling import wait_for
 
@@ -74,7 +74,7 @@ class Harness:
         api("POST", "/api/v1/namespaces", {"metadata": {"name": self.name}})
         account = f"/api/v1/namespaces/{self.name}/serviceaccounts/default"
         wait_for("the service account exists", lambda: self.found(account))
-        api("POST", f"{RESOURCES}/deviceclasses", pods.device_class(self.driver, self.driver))
+        api("POST", f"{RESOURCES}/deviceclasses", builders.device_class(self.driver, self.driver))
 
     # -- making objects
 
@@ -101,7 +101,7 @@ class Harness:
 
     def request(self, name: str = "gpu", **exactly: Any) -> dict[str, Any]:
         """A request for devices of the driver."""
-        return pods.request(name, self.driver, **exactly)
+        return builders.request(name, self.driver, **exactly)
 
     def template(self, name: str, *requests: dict[str, Any], **devices: Any) -> str:
         """Create a ResourceClaimTemplate; returns its name."""
@@ -111,7 +111,7 @@ class Harness:
         return name
 
     def claim(self, name: str, *requests: dict[str, Any]) -> None:
-        self.create(pods.claim(name, *requests))
+        self.create(builders.claim(name, *requests))
 
     def pod(self, pod_name: str, *claims: dict[str, str], **spec: Any) -> None:
         """Create a pod; ``claims`` are entries of ``spec.resourceClaims``."""

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from testcluster.errors import ApiError, NotFound
 from testcluster.polling import wait_for
 
@@ -109,7 +109,7 @@ class SchedulingTests:
         node = harness.node("cordoned", unschedulable=True)
         harness.node("empty")
         harness.wait_unschedulable("user", f"DeviceClass '{harness.name}-late' does not exist")
-        harness.create(pods.device_class(f"{harness.name}-late", harness.driver))
+        harness.create(builders.device_class(f"{harness.name}-late", harness.driver))
         harness.wait_unschedulable("user", "request gpu needs 1 device(s)", "but none is available")
         harness.slice(node, "gpu-0")
         harness.wait_unschedulable(

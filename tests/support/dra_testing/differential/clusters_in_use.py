@@ -8,7 +8,7 @@ from typing import Any
 
 from dra_testing.api.scheduling_harness import Harness, from_template, pod_spec
 from dra_testing.differential.random_workloads import HOST, NOT_READY
-from dra_testing.programs.command_line import resource
+from dra_testing.objects.builders import resource
 
 #: What charts write, and the API server drops, completes or spells in another way.
 POD_FIELDS: dict[str, Any] = {

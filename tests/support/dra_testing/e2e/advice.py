@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.pods import pod
+from dra_testing.objects.pods import sleeping_pod
 from dra_testing.programs.command_line import dra
 from testcluster import helm
 from testcluster.polling import wait_for
@@ -84,7 +84,7 @@ def user_of(name, source):
     field = "resourceClaimName"
     if source["kind"] == "ResourceClaimTemplate":
         field = "resourceClaimTemplateName"
-    return pod(name, {"device": {field: source["metadata"]["name"]}}, {"a": ["device"]})
+    return sleeping_pod(name, {"device": {field: source["metadata"]["name"]}}, {"a": ["device"]})
 
 
 class Deployment:

@@ -14,7 +14,7 @@ import yaml
 
 from dra_driver import api
 from dra_sandbox.cluster import Cluster
-from dra_testing.objects import pods
+from dra_testing.objects import builders, pods
 from dra_testing.programs.program import Program
 from testcluster.repository import MANIFESTS
 
@@ -79,8 +79,8 @@ def _wait_for_scheduler(cluster: Cluster):
 
     It gets the changes of claims in order, so it knows that once it has read a newer claim.
     """
-    cluster.apply(pods.claim("last", pods.request("r", "no-such-class")))
-    cluster.apply(pods.pod("last", {"c": {"resourceClaimName": "last"}}, {"main": ["c"]}))
+    cluster.apply(builders.claim("last", builders.request("r", "no-such-class")))
+    cluster.apply(pods.sleeping_pod("last", {"c": {"resourceClaimName": "last"}}, {"main": ["c"]}))
     cluster.wait(
         "the scheduler has read the claim",
         lambda: "no-such-class" in json.dumps(cluster.get("Pod", "last")["status"]),

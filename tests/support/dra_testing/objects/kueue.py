@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from dra_testing.objects.builders import resource
 from dra_testing.objects.small_clusters import pod, pod_spec
-from dra_testing.programs.command_line import resource
 
 NO_QUOTA = "insufficient unused quota for gpus in flavor f, 3 more needed"
 INCOMPLETE = "'g' group has fewer runnable pods than expected"

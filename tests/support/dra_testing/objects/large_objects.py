@@ -4,7 +4,7 @@ import json
 import re
 from pathlib import Path
 
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from testcluster.api import METADATA
 
 #: With this character, Python stores each character of a string in 4 bytes.
@@ -14,7 +14,7 @@ _NESTED = json.loads("[" * 40 + "]" * 40)
 
 
 def claim(name, device_class="any", **metadata):
-    made = pods.claim(name, pods.request("r", device_class))
+    made = builders.claim(name, builders.request("r", device_class))
     made["metadata"] |= metadata
     return made
 

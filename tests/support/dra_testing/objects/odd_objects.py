@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from dra_testing.operator.operator_process import pod_spec
 
 #: Pieces of a JSON string.
@@ -78,7 +78,7 @@ class OddValues:
             {"count": INT64},
             {},
         )
-        request = pods.request("r", driver, **choose(options))
+        request = builders.request("r", driver, **choose(options))
         opaque = {"driver": driver, "parameters": self.parameters(depth)}
         return {"devices": {"requests": [request], "config": [{"opaque": opaque}]}}
 

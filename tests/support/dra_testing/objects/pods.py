@@ -1,4 +1,4 @@
-"""Pods, claims and classes for tests on a real node."""
+"""Pods for tests on a real node."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ IMAGE = "localhost/busybox:1"
 CLAIM_NOT_READABLE_YET = "no relationship found between node"
 #: As process 1, ``sleep`` would ignore SIGTERM, and each deletion would take two seconds.
 _SLEEP = "trap 'exit 0' TERM; sleep 3600 & wait"
-_API = "resource.k8s.io/v1"
 #: For a sandbox: the pod ``user`` with any device.
 ONE_DEVICE = """
 {apiVersion: resource.k8s.io/v1, kind: DeviceClass, metadata: {name: any}}
@@ -30,32 +29,7 @@ spec:
 """
 
 
-def request(name: str, device_class: str = "gpu.example.com", **exactly: Any) -> dict[str, Any]:
-    """One request of a claim."""
-    return {"name": name, "exactly": {"deviceClassName": device_class, **exactly}}
-
-
-def _object(kind: str, name: str, **spec: Any) -> dict[str, Any]:
-    return {"apiVersion": _API, "kind": kind, "metadata": {"name": name}, "spec": spec}
-
-
-def device_class(name: str, driver: str) -> dict[str, Any]:
-    """A class of all devices of one driver."""
-    selector = {"cel": {"expression": f"device.driver == '{driver}'"}}
-    return _object("DeviceClass", name, selectors=[selector])
-
-
-def claim(name: str, *requests: dict[str, Any]) -> dict[str, Any]:
-    """A ResourceClaim."""
-    return _object("ResourceClaim", name, devices={"requests": list(requests)})
-
-
-def template(name: str, *requests: dict[str, Any]) -> dict[str, Any]:
-    """A ResourceClaimTemplate."""
-    return _object("ResourceClaimTemplate", name, spec=claim(name, *requests)["spec"])
-
-
-def pod(
+def sleeping_pod(
     name: str,
     claims: dict[str, dict[str, str]],
     containers: dict[str, Sequence[dict[str, str] | str]],

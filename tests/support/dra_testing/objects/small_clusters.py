@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from dra_testing.objects import pods
-from dra_testing.programs.command_line import resource, resource_slice
+from dra_testing.objects import builders
+from dra_testing.objects.builders import resource, resource_slice
 
 GPU, HOST = "gpu.example.com", "kubernetes.io/hostname"
 _APIS = {"Job": "batch/v1", "CronJob": "batch/v1"}
@@ -17,11 +17,17 @@ def node(name: str, *devices: Any, driver: str = GPU, **status: Any) -> list[Any
     named = [{"name": f"gpu-{number}", **device} for number, device in enumerate(listed)]
     status["allocatable"] = {"cpu": "8", "pods": "110", **status.get("allocatable", {})}
     found = resource("Node", name, {}, "v1", labels={HOST: name}, status=status)
-    return [found, resource_slice(name, *named, driver=driver), pods.device_class(driver, driver)]
+    return [
+        found,
+        resource_slice(name, *named, driver=driver),
+        builders.device_class(driver, driver),
+    ]
 
 
 def template(*requests: Any, name: str = "gpu", **devices: Any) -> Any:
-    spec = {"spec": {"devices": {"requests": list(requests or [pods.request("gpu")]), **devices}}}
+    spec = {
+        "spec": {"devices": {"requests": list(requests or [builders.request("gpu")]), **devices}}
+    }
     return resource("ResourceClaimTemplate", name, spec, namespace="ml")
 
 

@@ -6,9 +6,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from dra_testing.objects import small_clusters
-from dra_testing.objects.pods import request
+from dra_testing.objects.builders import request, resource
 from dra_testing.objects.small_clusters import HOST, node, pod, pod_spec, stored, template
-from dra_testing.programs.command_line import resource
 
 
 @dataclass(frozen=True)

@@ -14,7 +14,7 @@ from typing import Any
 
 from dra_core.control.temporary_taints import NAME_PREFIXES
 from dra_fabric_client import Attachment, Client
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from dra_testing.operator import operator_process
 from dra_testing.operator.operator_process import GROUP, NamespaceHarness, Operator
 from dra_testing.programs.program import Program
@@ -39,7 +39,7 @@ def install(cluster: Cluster) -> None:
     for name in NODES:
         _create_node(cluster, name)
     for driver in (DRIVER, OTHER):
-        cluster.api("POST", f"{GROUP}/deviceclasses", pods.device_class(driver, driver))
+        cluster.api("POST", f"{GROUP}/deviceclasses", builders.device_class(driver, driver))
     if not isinstance(cluster, SandboxCluster):
         _configure_scheduler(cluster)
 
@@ -127,9 +127,10 @@ class AttachingHarness(NamespaceHarness):
     def pod(self, name: str, *drivers: str, node: str = "", **fields: Any) -> None:
         """A pod, and a claim of the same name with a device of each driver."""
         requests = [
-            pods.request(f"r{i}", driver, **fields) for i, driver in enumerate(drivers or [DRIVER])
+            builders.request(f"r{i}", driver, **fields)
+            for i, driver in enumerate(drivers or [DRIVER])
         ]
-        self.cluster.api("POST", self._claims, pods.claim(name, *requests))
+        self.cluster.api("POST", self._claims, builders.claim(name, *requests))
         spec = operator_process.pod_spec(name)
         if node:
             spec["nodeSelector"] = {"kubernetes.io/hostname": node}

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any
 
-from dra_testing.objects.pods import claim, request
+from dra_testing.objects.builders import claim, request
 from dra_testing.operator.operator_process import GROUP, NODE, pod_spec
 from testcluster.api import METADATA, Session
 from testcluster.cluster import Cluster

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from dra_core.repair import device_repair, repair_policy
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from dra_testing.programs.program import Program
 from testcluster import fixtures
 from testcluster.cluster import Cluster
@@ -152,7 +152,9 @@ class EvictionHarness(NamespaceHarness):
 
     def claim(self, name: str, device: str, **result: Any) -> Any:
         """A claim with a device of the pool, as the scheduler allocates it."""
-        made = self.cluster.api("POST", self._claims, pods.claim(name, pods.request("r", "any")))
+        made = self.cluster.api(
+            "POST", self._claims, builders.claim(name, builders.request("r", "any"))
+        )
         one = {"request": "r", "driver": DRIVER, "pool": self.name, "device": device, **result}
         made["status"] = {"allocation": {"devices": {"results": [one]}}}
         made["metadata"]["finalizers"] = ["resource.kubernetes.io/delete-protection"]
@@ -162,7 +164,9 @@ class EvictionHarness(NamespaceHarness):
 
     def claim_to_attach(self, name, device):
         """As the scheduler leaves it while its pod waits for the binding condition."""
-        made = self.cluster.api("POST", self._claims, pods.claim(name, pods.request("r", "any")))
+        made = self.cluster.api(
+            "POST", self._claims, builders.claim(name, builders.request("r", "any"))
+        )
         result = {"request": "r", "driver": DRIVER, "pool": self.name, "device": device}
         result["bindingConditions"] = ["example.com/Attached"]
         result["bindingFailureConditions"] = ["example.com/Failed"]

@@ -77,26 +77,3 @@ def write(file: Path, *objects: Any) -> Path:
     texts = (item if isinstance(item, str) else json.dumps(item, indent=1) for item in objects)
     file.write_text("\n---\n".join(texts))
     return file
-
-
-def resource(kind: str, name: str, spec: Any, api: str = "resource.k8s.io/v1", **more: Any) -> Any:
-    """``more`` are fields of the metadata, or ``status``."""
-    status = {"status": more.pop("status")} if "status" in more else {}
-    metadata = {"name": name, **more}
-    return {"apiVersion": api, "kind": kind, "metadata": metadata, "spec": spec, **status}
-
-
-def resource_slice(
-    node: str, *devices: Any, driver: str = "gpu.example.com", count: int = 1
-) -> Any:
-    pool = {"name": node, "generation": 1, "resourceSliceCount": count}
-    spec = {"driver": driver, "nodeName": node, "pool": pool, "devices": list(devices)}
-    return resource("ResourceSlice", f"{node}-{driver}", spec)
-
-
-def claim_of(device: str, name: str = "c", namespace: str = "ml") -> Any:
-    """A claim that has the device ``driver/pool/name``."""
-    result = dict(zip(("driver", "pool", "device"), device.split("/"), strict=True))
-    status = {"allocation": {"devices": {"results": [{"request": "r", **result}]}}}
-    spec = {"devices": {"requests": [{"name": "r", "exactly": {"deviceClassName": "gpu"}}]}}
-    return resource("ResourceClaim", name, spec, namespace=namespace, status=status)

@@ -20,8 +20,8 @@ from dra_operator.maintenance import dependencies
 from dra_operator.maintenance.controller import MaintenanceController
 from dra_operator.process.interfaces import EvictionRefused
 from dra_operator.process.resources import CLAIMS, PODS, SLICES
-from dra_testing.objects import pods
-from dra_testing.programs.command_line import resource, resource_slice
+from dra_testing.objects import builders
+from dra_testing.objects.builders import resource, resource_slice
 from dra_testing.repair.repair_simulation import (
     V1,
     RepairSimulation,
@@ -419,7 +419,7 @@ class CardSimulation(RepairSimulation):
 
 
 def _selectors(kind):
-    driver = pods.device_class(kind, DRIVER)["spec"]["selectors"]
+    driver = builders.device_class(kind, DRIVER)["spec"]["selectors"]
     return [*driver, {"cel": {"expression": f"device.attributes['{DRIVER}'].type == '{kind}'"}}]
 
 

@@ -18,7 +18,7 @@ from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES,
 from dra_operator.process.work_queue import WorkQueue
 from dra_operator.repair.controller import RepairController
 from dra_operator.repair.dependencies import Dependencies, RepairSettings
-from dra_testing.objects import pods
+from dra_testing.objects import builders
 from dra_testing.plugins.safety_rules import new_violations
 from dra_testing.repair.record_store import RecordStore, check, copied, schema_of
 
@@ -377,7 +377,7 @@ class RepairSimulation(RecordStore):
 
     def device_classes(self):
         with self._request():
-            return [wire.read(pods.device_class("gpu", DRIVER))]
+            return [wire.read(builders.device_class("gpu", DRIVER))]
 
     def create_pod(self, body, *, dry_run=False):
         with self._request():

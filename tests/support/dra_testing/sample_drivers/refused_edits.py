@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from dra_driver import api
-from dra_testing.objects import pods
+from dra_testing.objects import builders, pods
 
 NAME = "edits.example.com"
 RUNS, NOT_CREATED, NOT_STARTED = "running", "CreateContainerError", "StartError"
@@ -90,12 +90,12 @@ def objects(name, devices, **spec):
 
     def request(device):
         selector = {"cel": {"expression": f"device.attributes['{NAME}'].case == '{device}'"}}
-        return pods.request(device, NAME, selectors=[selector])
+        return builders.request(device, NAME, selectors=[selector])
 
     containers = {device: [{"name": "c", "request": device}] for device in devices}
-    pod = pods.pod(name, {"c": {"resourceClaimName": name}}, containers)
+    pod = pods.sleeping_pod(name, {"c": {"resourceClaimName": name}}, containers)
     pod["spec"] |= spec
-    return pods.device_class(NAME, NAME), pods.claim(name, *map(request, devices)), pod
+    return builders.device_class(NAME, NAME), builders.claim(name, *map(request, devices)), pod
 
 
 def check_verdicts(cluster, folder):

@@ -4,7 +4,8 @@ import pytest
 
 from dra_core.cel import compile_selector
 from dra_core.cel.errors import TypesTooLarge
-from dra_testing.programs.command_line import dra, resource, resource_slice, write
+from dra_testing.objects.builders import resource, resource_slice
+from dra_testing.programs.command_line import dra, write
 
 AMOUNTS = {
     "above the largest float": "1e399",

@@ -12,8 +12,9 @@ from dra_core.errors import InvalidValue
 from dra_core.pending import progress
 from dra_driver.profiles.host import yaml_text
 from dra_service.process import settings_file
+from dra_testing.objects.builders import resource, resource_slice
 from dra_testing.objects.small_clusters import GPU, node, pod, pod_spec, running, template, workload
-from dra_testing.programs.command_line import dra, resource, resource_slice, write
+from dra_testing.programs.command_line import dra, write
 
 POD = """\
 apiVersion: v1

@@ -3,8 +3,9 @@
 import pytest
 
 from dra_core.quantity import Quantity, stored_quantity
+from dra_testing.objects.builders import resource, resource_slice
 from dra_testing.programs import work
-from dra_testing.programs.command_line import dra, resource, resource_slice, write
+from dra_testing.programs.command_line import dra, write
 
 ZEROS = "0" * 5000
 #: The API server keeps the text of each, and the scheduler copies it into the allocation.

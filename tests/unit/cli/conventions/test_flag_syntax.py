@@ -6,7 +6,8 @@ import pytest
 from dra_cli import app
 from dra_cli.commands.conformance import conformance
 from dra_cli.inputs.flag_syntax import for_click
-from dra_testing.programs.command_line import CASES, dra, resource_slice, write
+from dra_testing.objects.builders import resource_slice
+from dra_testing.programs.command_line import CASES, dra, write
 
 FILE = CASES / "group-runs.yaml"
 

@@ -16,7 +16,8 @@ from dra_docs import reference, surface
 from dra_driver.process import config as driver_config
 from dra_driver.profiles.gpu import GpuProfile
 from dra_operator.process import config as operator_config
-from dra_testing.programs.command_line import dra, resource_slice, write
+from dra_testing.objects.builders import resource_slice
+from dra_testing.programs.command_line import dra, write
 
 CONTEXTS = [*surface.commands(), *map(surface.settings, surface.PROGRAMS)]
 PAGES = {context.command_path: context for context in CONTEXTS}

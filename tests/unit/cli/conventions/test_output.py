@@ -13,15 +13,8 @@ import pytest
 
 from dra_cli import app
 from dra_service.manifests import yaml_values
-from dra_testing.programs.command_line import (
-    CASES,
-    VENDORS,
-    claim_of,
-    dra,
-    resource,
-    resource_slice,
-    write,
-)
+from dra_testing.objects.builders import claim_of, resource, resource_slice
+from dra_testing.programs.command_line import CASES, VENDORS, dra, write
 
 HOSTILE = "a\x1b[2J\x9b1m\r\n::error::b\u2028\u202e\x07##[error]c ##vso[task.x]"
 USED = CASES / "used-and-tainted.yaml"

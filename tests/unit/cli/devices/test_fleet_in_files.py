@@ -12,15 +12,8 @@ from dra_cli import terminal
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.model.taints import UNREGISTERED_KEY
 from dra_core.quantity import Quantity
-from dra_testing.programs.command_line import (
-    CASES,
-    VENDORS,
-    claim_of,
-    dra,
-    resource,
-    resource_slice,
-    write,
-)
+from dra_testing.objects.builders import claim_of, resource, resource_slice
+from dra_testing.programs.command_line import CASES, VENDORS, dra, write
 from dra_testing.repair.card_simulation import Card
 
 USED = CASES / "used-and-tainted.yaml"

@@ -6,9 +6,9 @@ import re
 import pytest
 import yaml
 
-from dra_testing.objects.pods import device_class, request
+from dra_testing.objects.builders import device_class, request, resource_slice
 from dra_testing.objects.small_clusters import GPU, node, pod, pod_spec, running, template, workload
-from dra_testing.programs.command_line import CASES, dra, resource_slice, write
+from dra_testing.programs.command_line import CASES, dra, write
 from testcluster import kubeconfig
 
 CHANNEL, NIC = "compute-domain-default-channel.nvidia.com", "nic.example.com"

@@ -5,7 +5,8 @@ import contextlib
 import pytest
 
 from dra_testing.api.fault_proxy import FaultProxy
-from dra_testing.programs.command_line import claim_of, dra, resource, resource_slice, write
+from dra_testing.objects.builders import claim_of, resource, resource_slice
+from dra_testing.programs.command_line import dra, write
 from testcluster import kubeconfig
 
 GPU = "gpu.example.com"

@@ -6,7 +6,8 @@ import pytest
 
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.model.taints import NO_FAULTS
-from dra_testing.programs.command_line import claim_of, dra, resource, resource_slice
+from dra_testing.objects.builders import claim_of, resource, resource_slice
+from dra_testing.programs.command_line import dra
 
 DRIVER = "gpu.example.com"
 UNHEALTHY = f"{DRIVER}/unhealthy"

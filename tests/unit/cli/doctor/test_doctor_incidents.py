@@ -7,7 +7,8 @@ import pytest
 
 from dra_core import times
 from dra_core.control.maintenance import KIND, TAINT_KEY
-from dra_testing.programs.command_line import claim_of, dra, resource, resource_slice
+from dra_testing.objects.builders import claim_of, resource, resource_slice
+from dra_testing.programs.command_line import dra
 
 DRIVER = "gpu.example.com"
 DEVICE = {"driver": DRIVER, "pool": "n1", "device": "gpu-0"}

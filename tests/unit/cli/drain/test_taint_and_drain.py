@@ -13,7 +13,8 @@ from dra_core.model.devices import DeviceId
 from dra_core.model.taints import Effect
 from dra_service.kube.client import ApiClient
 from dra_testing.api.fault_proxy import FaultProxy
-from dra_testing.programs.command_line import dra, resource_slice
+from dra_testing.objects.builders import resource_slice
+from dra_testing.programs.command_line import dra
 from testcluster import kubeconfig
 from testcluster.repository import MANIFESTS
 

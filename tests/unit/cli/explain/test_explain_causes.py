@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from dra_testing.objects.pods import device_class, request
+from dra_testing.objects.builders import device_class, request, resource, resource_slice
 from dra_testing.objects.small_clusters import (
     GPU,
     HOST,
@@ -20,7 +20,7 @@ from dra_testing.objects.small_clusters import (
     template,
     workload,
 )
-from dra_testing.programs.command_line import dra, resource, resource_slice, write
+from dra_testing.programs.command_line import dra, write
 
 ROOT, NIC = "resource.kubernetes.io/pcieRoot", "nic.example.com"
 ONE = [*node("n1", 1), template()]

@@ -5,7 +5,8 @@ from unittest import mock
 import pytest
 
 from dra_core.pending import waiting
-from dra_testing.objects import pods
+from dra_testing.objects import builders
+from dra_testing.objects.builders import resource
 from dra_testing.objects.small_clusters import (
     GPU,
     HOST,
@@ -16,11 +17,11 @@ from dra_testing.objects.small_clusters import (
     stored,
     template,
 )
-from dra_testing.programs.command_line import dra, resource, write
+from dra_testing.programs.command_line import dra, write
 
 
 def job(namespace, name="job", cpu="1", count=4):
-    spec = template(pods.request("gpu", count=count))["spec"]["spec"]
+    spec = template(builders.request("gpu", count=count))["spec"]["spec"]
     claim = stored(resource("ResourceClaim", name, spec, namespace=namespace))
     made = [{"name": "gpu", "resourceClaimName": name}]
     own = pod(name, pod_spec(resources={"requests": {"cpu": cpu}}), resourceClaimStatuses=made)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dra_testing.objects.pods import request
+from dra_testing.objects.builders import request
 from dra_testing.objects.small_clusters import GPU, node, pod, pod_spec, running, template
 from dra_testing.programs.command_line import dra, write
 

@@ -3,10 +3,10 @@
 import pytest
 
 from dra_core.allocation.explaining import obstacles
-from dra_testing.objects.pods import device_class, request
+from dra_testing.objects.builders import device_class, request, resource, resource_slice
 from dra_testing.objects.small_clusters import GPU, node, pod, pod_spec, running, template, workload
 from dra_testing.programs import work
-from dra_testing.programs.command_line import dra, resource, resource_slice, write
+from dra_testing.programs.command_line import dra, write
 
 NIC = "nic.example.com"
 ROOT = "resource.kubernetes.io/pcieRoot"

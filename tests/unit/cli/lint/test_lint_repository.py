@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dra_testing.programs.command_line import CASES, dra, resource, resource_slice, write
+from dra_testing.objects.builders import resource, resource_slice
+from dra_testing.programs.command_line import CASES, dra, write
 from testcluster.repository import REPOSITORY
 
 OWN = "dragoman.internal/v1alpha1"

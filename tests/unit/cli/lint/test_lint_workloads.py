@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from dra_testing.objects.pods import request
+from dra_testing.objects.builders import request, resource
 from dra_testing.objects.small_clusters import pod, pod_spec, template, workload
-from dra_testing.programs.command_line import dra, resource, write
+from dra_testing.programs.command_line import dra, write
 
 USED = {"claims": [{"name": "gpu"}]}
 POLICY = resource(

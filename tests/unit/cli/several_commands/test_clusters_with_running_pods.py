@@ -8,7 +8,7 @@ import pytest
 
 from dra_core.cluster.snapshot import HEADER
 from dra_core.workloads.workloads import reduced_pod, reduced_workload
-from dra_testing.objects.pods import request
+from dra_testing.objects.builders import request, resource
 from dra_testing.objects.small_clusters import (
     GPU,
     HOST,
@@ -21,7 +21,7 @@ from dra_testing.objects.small_clusters import (
     template,
     workload,
 )
-from dra_testing.programs.command_line import dra, resource, write
+from dra_testing.programs.command_line import dra, write
 
 TEMPLATES = [stored(template()), stored(template(request("gpu", count=2), name="two"))]
 TWO = [{"name": "gpu", "resourceClaimTemplateName": "two"}]

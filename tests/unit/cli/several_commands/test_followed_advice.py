@@ -7,7 +7,8 @@ import pytest
 import yaml
 
 from dra_core.workloads.workloads import reduced_pod
-from dra_testing.programs.command_line import dra, resource, resource_slice
+from dra_testing.objects.builders import resource, resource_slice
+from dra_testing.programs.command_line import dra
 
 DRIVER = "gpu.example.com"
 MEMORY = f'device.capacity["{DRIVER}"].memory'

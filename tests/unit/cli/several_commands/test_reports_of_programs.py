@@ -30,9 +30,10 @@ from dra_operator.process.events import KubeEventRecorder
 from dra_service.kube.client import ApiClient
 from dra_testing.api import embedded_api
 from dra_testing.driver.publisher_in_memory import NODE, PublisherHarness, device, pool
+from dra_testing.objects.builders import claim_of, resource, resource_slice
 from dra_testing.operator import attaching_simulation
 from dra_testing.operator.attaching_simulation import FAILED, READY, T0
-from dra_testing.programs.command_line import claim_of, dra, resource, resource_slice, write
+from dra_testing.programs.command_line import dra, write
 
 path = "/apis/resource.k8s.io/v1/{}".format
 CONDITIONS = {"bindingConditions": [READY], "bindingFailureConditions": [FAILED]}

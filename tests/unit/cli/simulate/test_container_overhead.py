@@ -5,7 +5,7 @@ The values for 1.38 follow ``buildNodeAllocatableDRAInfo`` in the source of v1.3
 
 import pytest
 
-from dra_testing.objects.pods import device_class, request
+from dra_testing.objects.builders import device_class, request
 from dra_testing.objects.small_clusters import GPU, node, pod_spec, template, workload
 from dra_testing.programs.command_line import dra, write
 

@@ -3,7 +3,7 @@
 import pytest
 
 from dra_core.workloads.custom_workloads import KINDS
-from dra_testing.objects.pods import request
+from dra_testing.objects.builders import request, resource
 from dra_testing.objects.small_clusters import (
     HOST,
     node,
@@ -13,7 +13,7 @@ from dra_testing.objects.small_clusters import (
     template,
     workload,
 )
-from dra_testing.programs.command_line import dra, resource, write
+from dra_testing.programs.command_line import dra, write
 
 POD = {"spec": pod_spec()}
 JOB = {

@@ -5,9 +5,9 @@ import json
 import pytest
 
 from dra_core.wire.versions import from_v1
-from dra_testing.objects.pods import device_class, request
+from dra_testing.objects.builders import device_class, request, resource
 from dra_testing.objects.small_clusters import GPU, node, pod, pod_spec, stored, template, workload
-from dra_testing.programs.command_line import dra, resource, write
+from dra_testing.programs.command_line import dra, write
 
 GATE = "DRADerivedAttributes"
 CONSTRAINTS = [{"matchAttribute": "derived/s"}]

@@ -9,7 +9,7 @@ import pytest
 
 from dra_core.allocation.placement import feasible_nodes
 from dra_core.cluster.snapshot import HEADER
-from dra_testing.objects.pods import request
+from dra_testing.objects.builders import request, resource
 from dra_testing.objects.small_clusters import (
     GPU,
     HOST,
@@ -21,7 +21,7 @@ from dra_testing.objects.small_clusters import (
     template,
     workload,
 )
-from dra_testing.programs.command_line import Result, dra, resource, write
+from dra_testing.programs.command_line import Result, dra, write
 
 DEVICES = f"{GPU}.deviceclass.resource.k8s.io/devices"
 CLAIMS = "count/resourceclaims.resource.k8s.io"

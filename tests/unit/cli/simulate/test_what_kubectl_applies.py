@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from dra_testing.objects.pods import request
+from dra_testing.objects.builders import claim_of, request, resource
 from dra_testing.objects.small_clusters import GPU, node, pod_spec, template, workload
-from dra_testing.programs.command_line import CASES, claim_of, dra, resource, write
+from dra_testing.programs.command_line import CASES, dra, write
 
 GENERATED = CASES / "generated-name"
 

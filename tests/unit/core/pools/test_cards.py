@@ -5,7 +5,8 @@ import yaml
 
 from dra_core.pools.cards import cards
 from dra_operator.cache.pools import devices_of
-from dra_testing.programs.command_line import dra, resource_slice, write
+from dra_testing.objects.builders import resource_slice
+from dra_testing.programs.command_line import dra, write
 from testcluster.repository import TEST_DATA
 
 DATA = TEST_DATA / "cards"

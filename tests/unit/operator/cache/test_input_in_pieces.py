@@ -21,7 +21,7 @@ from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import SLICES
 from dra_testing.api.pieces import Stream, cuts, json_lines
 from dra_testing.api.recording_client import RecordingClient
-from dra_testing.programs.command_line import resource_slice
+from dra_testing.objects.builders import resource_slice
 
 FIRST = {"type": "ADDED", "object": {"metadata": {"uid": "a"}, "note": "90 °C \u2028 🔥"}}
 SECOND = {"type": "DELETED", "object": {"metadata": {"uid": "b"}}}

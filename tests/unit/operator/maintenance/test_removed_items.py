@@ -12,7 +12,7 @@ from dra_operator.cache.store import Store
 from dra_operator.maintenance.observed import observe
 from dra_operator.maintenance.selection import Selectors
 from dra_operator.process.resources import RULES, SLICES
-from dra_testing.programs.command_line import resource_slice
+from dra_testing.objects.builders import resource_slice
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 ITEMS = {
