@@ -29,8 +29,8 @@ import prepare_pods  # noqa: E402
 from printed_table import table  # noqa: E402
 
 from dra_driver.claims import recovery_loop  # noqa: E402
+from dra_testing.driver.kubelet import Claim  # noqa: E402
 from dra_testing.driver.node_folders import GO_DRIVER, AllocatedDevice, Claims, DriverHarness  # noqa: E402
-from dra_testing.driver.prepared_claims import Claim  # noqa: E402
 from dra_testing.driver.slice_watcher import make_node  # noqa: E402
 from dra_testing.programs import earlier_release, process_figures  # noqa: E402
 from dra_testing.programs.program import Program  # noqa: E402

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from dra_testing.api import embedded_api
+from dra_testing.driver.kubelet import Claim
 from dra_testing.guest.gadgets import GADGETS
 from dra_testing.guest.image import Image
 from dra_testing.guest.qemu import ADAPTERS, DEVICES, Guest
@@ -130,13 +131,13 @@ class Node:
         result = {"request": "r", "driver": DRIVER, "pool": NODE, "device": device}
         claim["status"] = {"allocation": {"devices": {"results": [result]}}}
         self.api.ok("PUT", f"{CLAIMS}/{name}/status", claim)
-        self.claims[name] = "default", name, claim["metadata"]["uid"]
+        self.claims[name] = Claim("default", name, claim["metadata"]["uid"])
         assert self.call("kubelet", "prepare", self.claims[name]) == ""
         return self.restart(name)
 
     def restart(self, name):
         """Returns the paths in the container, or None if it cannot start."""
-        return self.call("start_container", self.claims[name][2], name)
+        return self.call("start_container", self.claims[name].uid, name)
 
     def end(self, *names):
         for name in names:

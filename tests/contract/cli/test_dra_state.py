@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from dra_cli import app
-from dra_testing.driver.prepared_claims import Claim, Node
+from dra_testing.driver.kubelet import Claim
+from dra_testing.driver.prepared_claims import Node
 from dra_testing.programs.command_line import dra, write
 from dra_testing.programs.program import Program
 from testcluster.polling import wait_for
@@ -50,7 +51,7 @@ def contents(node: Node, pattern: str = "*") -> Mapping[Path, bytes]:
 
 
 def title(claim: Claim) -> str:
-    return f"claim default/{claim[1]} (UID {claim[2]})"
+    return f"claim default/{claim.name} (UID {claim.uid})"
 
 
 def test_damaged_files_are_reported_and_repaired_as_by_the_driver(node: Node, run: Run) -> None:
@@ -59,33 +60,33 @@ def test_damaged_files_are_reported_and_repaired_as_by_the_driver(node: Node, ru
     names = [node.device_ids(claim) for claim in claims]
     assert run("verify") == (0, ["3 claims, 0 with a problem"])
     driver.stop()
-    node.harness.cdi_file(without_cdi_file[2]).unlink()
-    record = node.harness.checkpoint(damaged[2])
+    node.harness.cdi_file(without_cdi_file.uid).unlink()
+    record = node.harness.checkpoint(damaged.uid)
     record.write_bytes(record.read_bytes()[:-9])
     before = contents(node)
 
     status, listed = run("inspect")
     assert status == 0
-    assert [f"default/{intact[1]}", intact[2], "prepared", f"{node.harness.node}/plain-0"] in [
+    assert [f"default/{intact.name}", intact.uid, "prepared", f"{node.harness.node}/plain-0"] in [
         line.split() for line in listed
     ]
     status, problems = run("verify")
     assert status == 1
     assert f"{title(without_cdi_file)}: its CDI file is missing or damaged" in str(problems)
-    assert f"{damaged[2]}.json cannot be used: the checksum does not match" in str(problems)
+    assert f"{damaged.uid}.json cannot be used: the checksum does not match" in str(problems)
     assert problems[-1] == "3 claims, 2 with a problem"
     assert run("repair")[1][-1] == "nothing was changed; add --yes to apply these repairs"
     assert contents(node) == before
 
     assert run("repair", "--yes")[1][-1] == "done"
 
-    assert node.harness.cdi_file(without_cdi_file[2]).exists()
+    assert node.harness.cdi_file(without_cdi_file.uid).exists()
     (problem, _) = run("verify")[1]
-    assert problem.startswith(f"claim with UID {damaged[2]}: its checkpoint is lost; the driver")
+    assert problem.startswith(f"claim with UID {damaged.uid}: its checkpoint is lost; the driver")
     node.start()
     wait_for("the driver repairs the rest", lambda: run("verify")[0] == 0)
     assert [node.device_ids(claim) for claim in claims] == names
-    assert node.harness.calls().count(f"prepare {without_cdi_file[2]}") == 1
+    assert node.harness.calls().count(f"prepare {without_cdi_file.uid}") == 1
 
 
 def test_the_devices_of_a_forgotten_claim_become_free_beside_a_running_driver(
@@ -98,14 +99,14 @@ def test_the_devices_of_a_forgotten_claim_become_free_beside_a_running_driver(
     of_claims = "*-*-*-*-*.json"  # the running driver writes published.json at any time
     before = contents(node, of_claims)
     assert len(before) == 4
-    assert title(forgotten) in run("repair", f"--forget={forgotten[2]}")[1][0]
+    assert title(forgotten) in run("repair", f"--forget={forgotten.uid}")[1][0]
     assert contents(node, of_claims) == before
     assert run("repair", "--forget=unknown", "--yes")[0] == 2
 
-    assert run("repair", f"--forget={forgotten[2]}", "--yes")[1][-1] == "done"
+    assert run("repair", f"--forget={forgotten.uid}", "--yes")[1][-1] == "done"
 
     wait_for("the device is free", lambda: node.prepare(waiting) == "")
-    assert not [name for name in node.files() if forgotten[2] in name]
+    assert not [name for name in node.files() if forgotten.uid in name]
 
 
 @pytest.mark.parametrize("is_deletable", [True, False])
@@ -139,7 +140,7 @@ def test_no_cdi_file_is_written_with_device_numbers_from_before_a_reboot(
 
     assert run("repair", "--yes") == (0, ["nothing to repair"])
 
-    assert not node.harness.cdi_file(claim[2]).exists()
+    assert not node.harness.cdi_file(claim.uid).exists()
     assert "the driver will prepare it again" in run("verify")[1][0]
 
 
@@ -153,13 +154,13 @@ def test_two_claims_with_the_same_device_are_reported(node: Node, run: Run) -> N
     assert node.unprepare(first) == ""
     assert node.prepare(second) == ""
     driver.stop()
-    for path in (node.harness.checkpoint(first[2]), node.harness.cdi_file(first[2])):
+    for path in (node.harness.checkpoint(first.uid), node.harness.cdi_file(first.uid)):
         path.write_bytes(kept[path])  # as from a backup
 
     status, problems = run("verify")
 
     assert status == 1
-    shared = f"default/{second[1]} also uses device {node.harness.node}/plain-0;"
+    shared = f"default/{second.name} also uses device {node.harness.node}/plain-0;"
     assert any(line.startswith(f"{title(first)}: claim {shared}") for line in problems)
 
 

@@ -221,8 +221,8 @@ def check_orphans(faulty):
 
     def is_reported_or_gone(claim):
         reported = {record["claim"] for record in driver.events("claim orphaned")}
-        is_gone = not faulty.node.harness.checkpoint(claim[2]).exists()
-        return is_gone or any(claim[2] in name for name in reported)
+        is_gone = not faulty.node.harness.checkpoint(claim.uid).exists()
+        return is_gone or any(claim.uid in name for name in reported)
 
     def check_and_release(workload):
         wait_for("the orphan is reported", lambda: is_reported_or_gone(workload.claim))

@@ -13,6 +13,7 @@ import pytest
 
 from dra_core.names import ClaimUID, DriverName
 from dra_driver.claims.cdi_directory import CdiDirectory
+from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import DriverHarness
 from dra_testing.programs.program import Program
 from testcluster import kubeconfig
@@ -76,9 +77,9 @@ def test_a_server_that_is_not_an_api_server_does_not_stop_the_driver(
     harness = DriverHarness(short_path, kubeconfig.write(short_path / "kubeconfig", url))
     driver = start_driver(*harness.arguments())
     driver.wait_for("serving")
-    claim = ("default", "c", str(uuid.uuid4()))
-    assert harness.kubelet().prepare(claim)[claim[2]].error
-    assert harness.kubelet().unprepare(claim)[claim[2]].error == ""
+    claim = Claim("default", "c", str(uuid.uuid4()))
+    assert harness.kubelet().prepare(claim)[claim.uid].error
+    assert harness.kubelet().unprepare(claim)[claim.uid].error == ""
     assert driver.stop() == 0
     assert driver.events("thread failed") == []
     server.shutdown()

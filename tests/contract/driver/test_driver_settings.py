@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from dra_driver.profiles.gpu import GpuProfile
+from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import VENDOR, VENDOR_PROGRAM, DriverHarness, run_to_end
 from dra_testing.programs.program import PROGRAM, Program
 from testcluster import kubeconfig
@@ -585,7 +586,9 @@ def test_invalid_settings_are_not_reloaded(
 
     record = driver.wait_for("failed to reload settings")
     assert record["level"] == "error"
-    assert harness.kubelet().unprepare(("default", "claim", "some-uid"))["some-uid"].error == ""
+    assert (
+        harness.kubelet().unprepare(Claim("default", "claim", "some-uid"))["some-uid"].error == ""
+    )
     assert harness.calls() == ["unprepare some-uid"]
 
     file.write_text(f"options: {{folder: {short_path}, count: 2}}\n")
@@ -607,7 +610,9 @@ def test_a_reload_does_not_change_the_profile(short_path: Path, start_driver: St
     # The next reload shows that this one has ended.
     driver.signal(signal.SIGHUP)
     driver.wait_for("SIGHUP reloads only profile options; restart to apply other settings", 2)
-    assert harness.kubelet().unprepare(("default", "claim", "some-uid"))["some-uid"].error == ""
+    assert (
+        harness.kubelet().unprepare(Claim("default", "claim", "some-uid"))["some-uid"].error == ""
+    )
 
 
 def test_every_line_that_a_serving_driver_writes_is_json(

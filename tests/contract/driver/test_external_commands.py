@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from dra_driver import api
+from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import (
     VENDOR,
     VENDOR_PROGRAM,
@@ -33,7 +34,6 @@ from testcluster.repository import REPOSITORY
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
 
-Claim = tuple[str, str, str]
 
 AT_A_TIME = 16
 CALLS = 2_000
@@ -70,7 +70,7 @@ def test_many_parallel_commands_leave_no_resources_behind(
     def prepare_often(claim: Claim, times: int) -> list[tuple[str, int]]:
         answers = []
         for _ in range(times):
-            answers.append(harness.kubelet().prepare(claim)[claim[2]])
+            answers.append(harness.kubelet().prepare(claim)[claim.uid])
             harness.kubelet().unprepare(claim)
         return [(answer.error, len(answer.devices)) for answer in answers]
 
@@ -104,25 +104,25 @@ def test_a_command_that_does_not_end_is_killed_with_its_child(
     claim = claims.make([AllocatedDevice("endless-0", VENDOR)])
     started = time.monotonic()
 
-    answer = harness.kubelet().prepare(claim)[claim[2]]
+    answer = harness.kubelet().prepare(claim)[claim.uid]
 
     assert 1.0 <= time.monotonic() - started < 10.0 * slowdown()
     assert answer.error.endswith(": 'sh' did not end within 1 s and was killed")
     assert list(answer.devices) == []
-    assert not harness.cdi_file(claim[2]).exists()
+    assert not harness.cdi_file(claim.uid).exists()
     pids = (harness.folder / "pids").read_text().split()
     assert len(pids) == 2
     wait_for("both are gone", lambda: not any(alive(int(pid)) for pid in pids))
     assert children(driver.pid) == []
     fine = claims.make([AllocatedDevice("cat-0", VENDOR)])
-    assert harness.kubelet().prepare(fine)[fine[2]].error == ""
+    assert harness.kubelet().prepare(fine)[fine.uid].error == ""
 
 
 def test_a_program_that_does_not_exist_is_named(
     harness: DriverHarness, claims: Claims, driver: Program
 ) -> None:
     claim = claims.make([AllocatedDevice("absent-0", VENDOR)])
-    error = harness.kubelet().prepare(claim)[claim[2]].error
+    error = harness.kubelet().prepare(claim)[claim.uid].error
     assert error.endswith(": cannot run 'no-such-program': No such file or directory")
     assert_untold(driver, error)
 
@@ -131,7 +131,7 @@ def test_a_failed_command_is_named_with_its_error(
     harness: DriverHarness, claims: Claims, driver: Program
 ) -> None:
     claim = claims.make([AllocatedDevice("failing-0", VENDOR)])
-    error = harness.kubelet().prepare(claim)[claim[2]].error
+    error = harness.kubelet().prepare(claim)[claim.uid].error
     assert error.endswith(": 'sh' failed with status 3: the disk is full")
     assert_untold(driver, error)
 
@@ -154,14 +154,14 @@ def test_a_command_can_write_more_than_a_pipe_holds(
     harness: DriverHarness, claims: Claims, driver: Program
 ) -> None:
     claim = claims.make([AllocatedDevice("noisy-0", VENDOR)])
-    assert harness.kubelet().prepare(claim, timeout=20)[claim[2]].error == ""
+    assert harness.kubelet().prepare(claim, timeout=20)[claim.uid].error == ""
 
 
 def test_a_command_that_writes_without_end_is_killed(
     harness: DriverHarness, claims: Claims, driver: Program
 ) -> None:
     claim = claims.make([AllocatedDevice("flood-0", VENDOR)])
-    error = harness.kubelet().prepare(claim, timeout=20)[claim[2]].error
+    error = harness.kubelet().prepare(claim, timeout=20)[claim.uid].error
     assert "'yes' wrote more than 16 MiB" in error
 
 

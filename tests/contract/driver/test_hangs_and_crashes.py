@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import AllocatedDevice, Claims, DriverHarness
 from dra_testing.programs.metric_values import scraped
 from dra_testing.sample_drivers import library_driver
@@ -118,10 +119,10 @@ def test_the_call_that_hangs_is_reported_and_none_that_waits_for_it(control_plan
     driver = start()
     driver.wait_for("serving", timeout=60)
     with harness.kubelet().preparing(claim):
-        assert wait_reported(driver, "prepare")["claim"] == f"default/{claim[1]}"
+        assert wait_reported(driver, "prepare")["claim"] == f"default/{claim.name}"
     assert (
         "still running"
-        in harness.kubelet().unprepare(("default", "next", "uid"), timeout=5)["uid"].error
+        in harness.kubelet().unprepare(Claim("default", "next", "uid"), timeout=5)["uid"].error
     )
     assert metric(driver, "oldest_call_seconds/prepare") >= 1
     assert metric(driver, "oldest_call_seconds/unprepare") == 0

@@ -11,6 +11,7 @@ from pathlib import Path
 import grpc
 import pytest
 
+from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import DriverHarness, SilentServer, run_to_end
 from dra_testing.programs.limited_user import User
 from dra_testing.programs.program import PROGRAM, Program
@@ -42,7 +43,7 @@ def driver(harness: DriverHarness, user: User, start_driver: Start) -> Iterator[
 
 def unprepare(harness: DriverHarness, uid: str) -> str:
     """Unprepare an unknown claim; returns the error."""
-    return str(harness.kubelet().unprepare(("default", "c", uid), timeout=10)[uid].error)
+    return str(harness.kubelet().unprepare(Claim("default", "c", uid), timeout=10)[uid].error)
 
 
 def test_it_keeps_serving_at_the_limit(harness: DriverHarness, user: User, driver: Program) -> None:
@@ -65,7 +66,7 @@ def test_slow_claims_delay_others_only_at_the_limit(short_path: Path, start_driv
         driver = start_driver(*arguments, program=(*user.prefix, *PROGRAM))
         driver.wait_for("serving", timeout=60.0)
         user.limit(driver.pid, nproc=1)
-        slow = [("default", "slow", f"slow-{number}") for number in range(6)]
+        slow = [Claim("default", "slow", f"slow-{number}") for number in range(6)]
         errors = [answer.error for answer in harness.kubelet().prepare(*slow, timeout=3).values()]
         assert sum("still running" in error for error in errors) == 2
         assert sum("pids.max" in error for error in errors) == 4
@@ -91,7 +92,7 @@ def test_too_many_open_files_do_not_stop_the_driver(
 ) -> None:
     user.limit(driver.pid, nofile=3)
     with pytest.raises(grpc.RpcError):
-        harness.kubelet().unprepare(("default", "c", "some-uid"), timeout=1)
+        harness.kubelet().unprepare(Claim("default", "c", "some-uid"), timeout=1)
     harness.registration().unlink()
     driver.signal(signal.SIGHUP)
     driver.wait_for("failed to reload settings")

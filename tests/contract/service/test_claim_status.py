@@ -53,7 +53,7 @@ def test_each_owner_changes_and_removes_only_its_own(control_plane):
     claim = claims.make(results)
     config = {"source": "FromClaim", "opaque": {"driver": GPU, "parameters": PARAMETERS}}
     claims.allocate(claim, results, [config])
-    path, api = f"{CLAIMS}/{claim[1]}", ApiClient.connect(control_plane.kubeconfig)
+    path, api = f"{CLAIMS}/{claim.name}", ApiClient.connect(control_plane.kubeconfig)
     theirs = THEIRS | {"data": FOREIGN_DATA, "conditions": [condition("False", "Theirs")]}
     stored = control_plane.api("GET", path)
     stored["status"]["devices"] = [theirs]

@@ -49,16 +49,16 @@ def test_claims_that_skip_unprepare_are_released_once_they_have_ended(node):
     deleted, deallocated, running = (node.claim(skipping(f"plain-{n}")) for n in range(3))
     mixed = node.claim(skipping("plain-3"), "plain-4")
     assert not any(map(node.prepare, (deleted, deallocated, running, mixed)))
-    node.claims.delete(deleted[1])
-    node.claims.delete(mixed[1])
+    node.claims.delete(deleted.name)
+    node.claims.delete(mixed.name)
     node.claims.deallocate(deallocated)
 
     assert node.prepare(node.claim("plain-0", "plain-1")) == ""
 
-    assert running[2] in node.prepare(node.claim("plain-2"))
-    assert mixed[2] in node.prepare(node.claim("plain-3")), "the kubelet unprepares it"
+    assert running.uid in node.prepare(node.claim("plain-2"))
+    assert mixed.uid in node.prepare(node.claim("plain-3")), "the kubelet unprepares it"
     unprepared = {call for call in node.harness.calls() if call.startswith("unprepare")}
-    assert unprepared == {f"unprepare {deleted[2]}", f"unprepare {deallocated[2]}"}
+    assert unprepared == {f"unprepare {deleted.uid}", f"unprepare {deallocated.uid}"}
 
 
 @pytest.mark.slow
@@ -68,9 +68,9 @@ def test_a_claim_that_skips_unprepare_stays_while_the_server_does_not_answer_for
         driver = node.start("--orphan-interval=0.2")
         holder = node.claim(skipping("plain-0"))
         assert node.prepare(holder) == ""
-        proxy.add(lambda call: call.path.endswith(holder[1]), status=403)
-        node.claims.delete(holder[1])
-        assert holder[2] in node.prepare(node.claim("plain-0"))
+        proxy.add(lambda call: call.path.endswith(holder.name), status=403)
+        node.claims.delete(holder.name)
+        assert holder.uid in node.prepare(node.claim("plain-0"))
         proxy.clear()
         wait_for("it is released without a conflict", lambda: node.files() == set())
         assert not driver.events("claim orphaned")
@@ -128,14 +128,14 @@ def test_a_call_that_the_kubelet_gives_up_while_it_waits_for_its_turn_is_skipped
         running = pool.submit(node.prepare, slow)
         wait_for("the vendor is called", node.harness.calls)
         with node.harness.kubelet().preparing(given_up) as call:
-            wait_for("it waits for its turn", node.harness.checkpoint(given_up[2]).exists)
+            wait_for("it waits for its turn", node.harness.checkpoint(given_up.uid).exists)
             call.cancel()
         assert call.code() is grpc.StatusCode.CANCELLED
         assert "is in use" in node.prepare(later)
         open_barrier(barrier)
         assert running.result() == ""
     wait_for("its device is free", lambda: node.prepare(later) == "")
-    assert node.harness.calls() == [f"prepare {slow[2]}", f"prepare {later[2]}"]
+    assert node.harness.calls() == [f"prepare {slow.uid}", f"prepare {later.uid}"]
 
 
 @pytest.mark.slow
@@ -147,8 +147,8 @@ def test_a_call_that_has_timed_out_takes_its_turn_if_its_pod_still_waits(node):
         node.claims.allocate(claim, [AllocatedDevice(f"plain-{number}", VENDOR)], pod="p")
     assert "timed out" in node.prepare(slow)
     assert all("timed out" in a.error for a in node.harness.kubelet().prepare(*queued).values())
-    wait_for("all are queued", lambda: all(node.harness.checkpoint(c[2]).exists() for c in queued))
-    node.claims.delete(deleted[1])
+    wait_for("all are queued", lambda: all(node.harness.checkpoint(c.uid).exists() for c in queued))
+    node.claims.delete(deleted.name)
     node.claims.allocate(moved, [AllocatedDevice("plain-9", VENDOR)], pod="p")
     assert "not started yet" in node.unprepare(ended, timeout=2.0)
 
@@ -156,7 +156,7 @@ def test_a_call_that_has_timed_out_takes_its_turn_if_its_pod_still_waits(node):
 
     driver.wait_for("claim operation completed", count=2)
     driver.wait_for("claim operation failed", count=4)
-    assert node.harness.calls() == [f"prepare {slow[2]}", f"prepare {waiting[2]}"]
+    assert node.harness.calls() == [f"prepare {slow.uid}", f"prepare {waiting.uid}"]
     assert node.prepare(waiting) == ""
     assert len(node.harness.calls()) == 2
 
@@ -170,7 +170,7 @@ def test_a_driver_that_stops_rolls_back_but_leaves_queued_unprepares_to_the_next
         failing = pool.submit(node.prepare, slow)
         wait_for("the vendor is called", lambda: node.harness.calls()[1])
         queued = pool.submit(node.unprepare, ended)
-        wait_for("it is queued", node.harness.checkpoint(ended[2]).with_suffix(".undo").exists)
+        wait_for("it is queued", node.harness.checkpoint(ended.uid).with_suffix(".undo").exists)
         unallocated = node.claims.make(None)
         driver.process.terminate()
         wait_for("the driver stops", lambda: "stopping" in node.prepare(unallocated))
@@ -178,11 +178,11 @@ def test_a_driver_that_stops_rolls_back_but_leaves_queued_unprepares_to_the_next
         assert "no firmware" in failing.result()
         assert "the driver is stopping" in queued.result()
     assert driver.process.wait(60) == 0
-    assert node.harness.calls()[2:] == [f"unprepare {slow[2]}"]
+    assert node.harness.calls()[2:] == [f"unprepare {slow.uid}"]
     node.start().wait_for("unprepare left to the kubelet")
     assert node.unprepare(ended) == ""
     assert node.files() == set()
-    assert node.harness.calls()[3:] == [f"unprepare {ended[2]}"]
+    assert node.harness.calls()[3:] == [f"unprepare {ended.uid}"]
 
 
 @pytest.mark.slow
@@ -195,7 +195,7 @@ def test_a_driver_that_stops_rejects_at_once_what_it_has_not_begun(node):
         queued = pool.submit(kubelet.unprepare, slow, node.claim("plain-0"))
         wait_for("the call has arrived", lambda: node.harness.calls()[1])
         driver.process.terminate()
-        assert "the driver is stopping" in queued.result()[slow[2]].error
+        assert "the driver is stopping" in queued.result()[slow.uid].error
         open_barrier(barrier)
 
 
@@ -213,7 +213,7 @@ def test_only_two_different_timestamps_make_an_allocation_of_the_same_devices_ne
     assert calls_at(2) == ["unprepare", "prepare"]
     assert calls_at(None) == calls_at(3) == []
     # An earlier release kept the record of the first allocation for all later pods.
-    rewrite(node.harness.checkpoint(claim[2]), lambda data: data.pop("allocatedAt"))
+    rewrite(node.harness.checkpoint(claim.uid), lambda data: data.pop("allocatedAt"))
     assert calls_at(4) == []
     assert calls_at(5) == ["unprepare", "prepare"]
 
@@ -254,7 +254,7 @@ def test_the_next_pod_does_not_get_the_answer_of_a_call_for_the_previous_allocat
         call = pool.submit(kubelet.prepare, claim, node.claim("plain-1"))
         wait_for("the call has arrived", lambda: node.harness.calls()[1])
         open_barrier(barrier)
-        assert [device.device_name for device in call.result()[claim[2]].devices] == ["plain-0"]
+        assert [device.device_name for device in call.result()[claim.uid].devices] == ["plain-0"]
     assert node.devices_in_cdi_file(claim) == ["plain-0"]
 
 
@@ -266,12 +266,12 @@ def test_one_check_releases_all_ended_claims_that_skip_unprepare(node):
     assert not any(map(node.prepare, (kept, *ended)))
     driver.stop()
     for claim in ended:
-        node.claims.delete(claim[1])
+        node.claims.delete(claim.name)
     # The kubelet starts the next pod without a call if it still knows the previous one.
     node.claims.allocate(kept, [skipping("plain-0")], second=2)
     node.start("--orphan-interval=4")
     wait_for("one claim is left", lambda: len(node.files()) == 2, timeout=10)
-    assert f"unprepare {kept[2]}" not in node.harness.calls()
+    assert f"unprepare {kept.uid}" not in node.harness.calls()
 
 
 @pytest.mark.slow
@@ -296,13 +296,13 @@ def test_a_cancelled_call_skips_all_of_its_queued_claims(node):
         wait_for("the vendor is called", node.harness.calls)
         with node.harness.kubelet().preparing(*queued):
             wait_for(
-                "all wait", lambda: all(node.harness.checkpoint(c[2]).exists() for c in queued)
+                "all wait", lambda: all(node.harness.checkpoint(c.uid).exists() for c in queued)
             )
         node.harness.kubelet().unprepare()  # by now the driver has seen the end of the call
         open_barrier(barrier)
         assert running.result() == ""
     driver.wait_for("claim operation failed", count=3)
-    assert node.harness.calls() == [f"prepare {slow[2]}"]
+    assert node.harness.calls() == [f"prepare {slow.uid}"]
 
 
 CANCELLING_VENDOR = """
@@ -326,5 +326,5 @@ def test_a_cancellation_in_the_vendors_code_fails_only_its_claim(node):
     cancelled = node.claim("plain-0")
     other = node.claim("plain-1")
     results = node.harness.kubelet().prepare(cancelled, other)
-    assert "CancelledError" in results[cancelled[2]].error
-    assert results[other[2]].error == ""
+    assert "CancelledError" in results[cancelled.uid].error
+    assert results[other.uid].error == ""

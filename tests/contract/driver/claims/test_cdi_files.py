@@ -32,7 +32,7 @@ def test_each_file_has_the_lowest_version_that_its_content_allows(
         kind = ("plain", "foreign", "edits")[len(initials) % 3]
         claim = node.claim(f"{kind}-{len(initials)}")
         assert node.prepare(claim) == ""
-        initials.append(claim[2][0])
+        initials.append(claim.uid[0])
     command = [build.provide(READER, Progress()) / "kube", *node.harness.cdi.iterdir()]
     versions = subprocess.check_output(command, text=True).splitlines()
     node.claims.delete_all()

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from dra_protos import dra_v1_pb2, dra_v1_pb2_grpc
-from dra_testing.driver.kubelet import channel
+from dra_testing.driver.kubelet import Claim, channel
 from dra_testing.driver.node_folders import (
     VENDOR,
     VENDOR_PROGRAM,
@@ -36,7 +36,6 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.any_cluster
 
 Start = Callable[..., Program]
-Claim = tuple[str, str, str]
 OTHER = "other.example.com"
 
 
@@ -63,8 +62,9 @@ def make(control_plane: Cluster) -> Iterator[Callable[..., Claim]]:
 
     def make(at: DriverHarness, *results: AllocatedDevice) -> Claim:
         claims = Claims(control_plane, at.node)
-        made.append((at, claims, claims.make(results or None)))
-        return made[-1][2]
+        claim = claims.make(results or None)
+        made.append((at, claims, claim))
+        return claim
 
     yield make
     for at, claims, claim in made:
@@ -105,32 +105,32 @@ def test_each_claim_of_a_call_has_its_own_result(
     unknown = make(harness, AllocatedDevice("gpu-999"))
     mixed = make(harness, AllocatedDevice("gpu-1"), AllocatedDevice("nic-0", OTHER, "nic"))
     unallocated = make(harness)
-    gone = ("default", "no-such-claim", str(uuid.uuid4()))
-    reborn = (*good[:2], str(uuid.uuid4()))
+    gone = Claim("default", "no-such-claim", str(uuid.uuid4()))
+    reborn = good._replace(uid=str(uuid.uuid4()))
     foreign = make(harness, AllocatedDevice("nic-1", OTHER))
     asked = [good, unknown, mixed, unallocated, gone, reborn, foreign]
 
     answers = harness.kubelet().prepare(*asked, version=version)
 
-    assert sorted(answers) == sorted(claim[2] for claim in asked)
-    assert devices(answers[good[2]]) == [(harness.node, "gpu-0", ["gpu"])]
-    assert devices(answers[mixed[2]]) == [(harness.node, "gpu-1", ["gpu"])]
-    assert devices(answers[foreign[2]]) == []
+    assert sorted(answers) == sorted(claim.uid for claim in asked)
+    assert devices(answers[good.uid]) == [(harness.node, "gpu-0", ["gpu"])]
+    assert devices(answers[mixed.uid]) == [(harness.node, "gpu-1", ["gpu"])]
+    assert devices(answers[foreign.uid]) == []
     for claim in (good, mixed, foreign):
-        assert answers[claim[2]].error == ""
+        assert answers[claim.uid].error == ""
     reasons = {
         unknown: f"pool '{harness.node}' has no device 'gpu-999'",
         unallocated: "is not allocated",
         gone: "does not exist",
-        reborn: f"was deleted; a new claim with the same name has UID {good[2]}",
+        reborn: f"was deleted; a new claim with the same name has UID {good.uid}",
     }
     for claim, reason in reasons.items():
-        answer = answers[claim[2]]
+        answer = answers[claim.uid]
         assert_plain(answer.error)
         assert reason in answer.error
-        assert f"{claim[0]}/{claim[1]} (UID {claim[2]})" in answer.error
+        assert f"{claim.namespace}/{claim.name} (UID {claim.uid})" in answer.error
         assert devices(answer) == []
-    assert [c for c in asked if harness.cdi_file(c[2]).exists()] == [good, mixed]
+    assert [c for c in asked if harness.cdi_file(c.uid).exists()] == [good, mixed]
 
 
 def test_each_device_has_its_own_cdi_id(harness: DriverHarness, make: Callable[..., Claim]) -> None:
@@ -141,14 +141,14 @@ def test_each_device_has_its_own_cdi_id(harness: DriverHarness, make: Callable[.
         AllocatedDevice("gpu-1", request="two"),
     )
 
-    answer = harness.kubelet().prepare(claim)[claim[2]]
+    answer = harness.kubelet().prepare(claim)[claim.uid]
 
     ids = [list(device.cdi_device_ids) for device in answer.devices]
-    document = json.loads(harness.cdi_file(claim[2]).read_text())
+    document = json.loads(harness.cdi_file(claim.uid).read_text())
     assert ids == [[f"{document['kind']}={entry['name']}"] for entry in document["devices"]]
     assert len({identifier for (identifier,) in ids}) == 3
     # A repeated call returns the same.
-    assert harness.kubelet().prepare(claim)[claim[2]] == answer
+    assert harness.kubelet().prepare(claim)[claim.uid] == answer
 
 
 def test_devices_have_the_name_of_the_main_request(
@@ -160,7 +160,7 @@ def test_devices_have_the_name_of_the_main_request(
         AllocatedDevice("gpu-4", request="more"),
     )
 
-    answer = harness.kubelet().prepare(claim)[claim[2]]
+    answer = harness.kubelet().prepare(claim)[claim.uid]
 
     assert devices(answer) == [(harness.node, "gpu-3", ["gpu"]), (harness.node, "gpu-4", ["more"])]
 
@@ -173,8 +173,8 @@ def test_only_v1_has_share_ids(harness: DriverHarness, make: Callable[..., Claim
         AllocatedDevice("gpu-1"),
     )
 
-    v1 = harness.kubelet().prepare(claim, version="v1")[claim[2]]
-    v1beta1 = harness.kubelet().prepare(claim, version="v1beta1")[claim[2]]
+    v1 = harness.kubelet().prepare(claim, version="v1")[claim.uid]
+    v1beta1 = harness.kubelet().prepare(claim, version="v1beta1")[claim.uid]
 
     assert [device.share_id for device in v1.devices] == [*shares, ""]
     assert [device.HasField("share_id") for device in v1.devices] == [True, True, False]
@@ -193,11 +193,11 @@ def test_a_claim_that_is_twice_in_a_call_is_prepared_once(
 
     answers = vendor.kubelet().prepare(claim, claim, claim)
 
-    assert {uid: answer.error for uid, answer in answers.items()} == {claim[2]: ""}
-    assert len(answers[claim[2]].devices) == 1
-    assert vendor.calls() == [f"prepare {claim[2]}"]
+    assert {uid: answer.error for uid, answer in answers.items()} == {claim.uid: ""}
+    assert len(answers[claim.uid].devices) == 1
+    assert vendor.calls() == [f"prepare {claim.uid}"]
     answers = vendor.kubelet().unprepare(claim, claim)
-    assert {uid: answer.error for uid, answer in answers.items()} == {claim[2]: ""}
+    assert {uid: answer.error for uid, answer in answers.items()} == {claim.uid: ""}
 
 
 @pytest.mark.parametrize("version", ["v1", "v1beta1"])
@@ -214,16 +214,16 @@ def test_a_bug_in_a_driver_fails_only_that_claim_without_details(
     answers = vendor.kubelet().prepare(fine[0], *wrong.values(), fine[1], version=version)
 
     assert len(answers) == 6
-    assert [answers[claim[2]].error for claim in fine] == ["", ""]
-    errors = {kind: answers[claim[2]].error for kind, claim in wrong.items()}
+    assert [answers[claim.uid].error for claim in fine] == ["", ""]
+    errors = {kind: answers[claim.uid].error for kind, claim in wrong.items()}
     for error in errors.values():
         assert_plain(error)
     assert errors["bug"].endswith(": the driver failed unexpectedly (ValueError), see its log")
     assert "returned 0 items for 1 allocated device" in errors["few"]
     assert {path.name for path in vendor.cdi.iterdir()} == {
-        vendor.cdi_file(c[2]).name for c in fine
+        vendor.cdi_file(c.uid).name for c in fine
     }
-    (record,) = [r for r in driver.events("claim operation failed") if r["uid"] == wrong["bug"][2]]
+    (record,) = [r for r in driver.events("claim operation failed") if r["uid"] == wrong["bug"].uid]
     assert record["level"] == "error"
     assert record["exception"]
 
@@ -239,9 +239,9 @@ def test_a_driver_that_raises_system_exit_fails_only_that_claim(
 
     answers = vendor.kubelet().prepare(fine, wrong)
 
-    assert answers[fine[2]].error == ""
-    assert_plain(answers[wrong[2]].error)
-    assert "SystemExit" in answers[wrong[2]].error
+    assert answers[fine.uid].error == ""
+    assert_plain(answers[wrong.uid].error)
+    assert "SystemExit" in answers[wrong.uid].error
     assert driver.process.poll() is None
 
 
@@ -257,8 +257,8 @@ def test_an_error_that_is_not_utf_8_fails_only_that_claim(
 
     answers = vendor.kubelet().prepare(fine, wrong)
 
-    assert answers[fine[2]].error == ""
-    assert re.search(r"cannot read /dev/x-.+y$", answers[wrong[2]].error)
+    assert answers[fine.uid].error == ""
+    assert re.search(r"cannot read /dev/x-.+y$", answers[wrong.uid].error)
 
 
 def test_values_of_variables_are_not_logged(
@@ -284,21 +284,21 @@ def test_without_an_api_server_prepare_fails_soon_and_unprepare_succeeds(
 ) -> None:
     harness = DriverHarness(short_path)
     started(start_driver(*harness.arguments()))
-    claims = [("default", f"claim-{n}", str(uuid.uuid4())) for n in range(3)]
-    harness.cdi_file(claims[0][2]).write_text("{}")  # as from before the API server went away
+    claims = [Claim("default", f"claim-{n}", str(uuid.uuid4())) for n in range(3)]
+    harness.cdi_file(claims[0].uid).write_text("{}")  # as from before the API server went away
     before = time.monotonic()
 
     first, second = (harness.kubelet().prepare(*claims) for _ in range(2))
     undone = harness.kubelet().unprepare(*claims)
 
     assert time.monotonic() - before < 5.0 * slowdown()
-    assert sorted(first) == sorted(claim[2] for claim in claims)
+    assert sorted(first) == sorted(claim.uid for claim in claims)
     for uid, answer in first.items():
         assert_plain(answer.error)
         assert "Connection refused" in answer.error
         assert second[uid].error == answer.error  # so that events about it are counted as one
     assert {answer.error for answer in undone.values()} == {""}
-    assert not harness.cdi_file(claims[0][2]).exists()
+    assert not harness.cdi_file(claims[0].uid).exists()
 
 
 @pytest.mark.slow
@@ -308,12 +308,12 @@ def test_prepare_ends_in_time_although_the_api_server_does_not_answer(
     server = SilentServer()
     harness = DriverHarness(short_path, kubeconfig.write(short_path / "kubeconfig", server.url))
     started(start_driver(*harness.arguments()))
-    claims = [("default", f"claim-{n}", str(uuid.uuid4())) for n in range(3)]
+    claims = [Claim("default", f"claim-{n}", str(uuid.uuid4())) for n in range(3)]
 
     answers = harness.kubelet().prepare(*claims, timeout=3.0)
-    undone = harness.kubelet().unprepare(("default", "other", "some-uid"))
+    undone = harness.kubelet().unprepare(Claim("default", "other", "some-uid"))
 
-    assert sorted(answers) == sorted(claim[2] for claim in claims)
+    assert sorted(answers) == sorted(claim.uid for claim in claims)
     for answer in answers.values():
         assert answer.error.endswith("still running; the kubelet will retry")
     assert undone["some-uid"].error == ""
@@ -324,16 +324,16 @@ def test_unprepare_succeeds_for_unknown_claims(
     harness: DriverHarness, make: Callable[..., Claim]
 ) -> None:
     known = make(harness, AllocatedDevice("gpu-0"))
-    unknown = ("default", "never-seen", str(uuid.uuid4()))
+    unknown = Claim("default", "never-seen", str(uuid.uuid4()))
     harness.kubelet().prepare(known)
 
     for version in ("v1", "v1beta1"):
         answers = harness.kubelet().unprepare(known, unknown, version=version)
         assert {uid: answer.error for uid, answer in answers.items()} == {
-            known[2]: "",
-            unknown[2]: "",
+            known.uid: "",
+            unknown.uid: "",
         }
-    assert not harness.cdi_file(known[2]).exists()
+    assert not harness.cdi_file(known.uid).exists()
 
 
 def test_an_invalid_uid_fails_only_that_claim(
@@ -342,12 +342,12 @@ def test_an_invalid_uid_fails_only_that_claim(
     good = make(harness, AllocatedDevice("gpu-0"))
     bad = ["", "../../escape", "a/b", "x" * 129]
 
-    prepared = harness.kubelet().prepare(good, *(("default", "claim", uid) for uid in bad))
-    undone = harness.kubelet().unprepare(good, *(("default", "claim", uid) for uid in bad))
+    prepared = harness.kubelet().prepare(good, *(Claim("default", "claim", uid) for uid in bad))
+    undone = harness.kubelet().unprepare(good, *(Claim("default", "claim", uid) for uid in bad))
 
     for answers in (prepared, undone):
-        assert sorted(answers) == sorted([good[2], *bad])
-        assert answers[good[2]].error == ""
+        assert sorted(answers) == sorted([good.uid, *bad])
+        assert answers[good.uid].error == ""
         for uid in bad:
             assert_plain(answers[uid].error)
             assert "UID" in answers[uid].error
@@ -366,23 +366,23 @@ def test_a_repeated_prepare_joins_the_running_one(
 
     # The first call times out, and the kubelet retries.
     answers = vendor.kubelet().prepare(slow, quick, timeout=2.0)
-    assert answers[slow[2]].error.endswith("still running; the kubelet will retry")
-    assert answers[quick[2]].error == ""
+    assert answers[slow.uid].error.endswith("still running; the kubelet will retry")
+    assert answers[quick.uid].error == ""
     # Each call has another claim after the slow one, which shows that the call has arrived.
     others = [make(vendor, AllocatedDevice(f"plain-{n}", VENDOR)) for n in range(1, 9)]
     with concurrent.futures.ThreadPoolExecutor(8) as pool:
         again = [pool.submit(vendor.kubelet().prepare, slow, other) for other in others]
         wait_for(
             "all have joined",
-            lambda: {f"prepare {other[2]}" for other in others} <= {*vendor.calls()},
+            lambda: {f"prepare {other.uid}" for other in others} <= {*vendor.calls()},
         )
-        assert vendor.kubelet().prepare(quick)[quick[2]].error == ""
+        assert vendor.kubelet().prepare(quick)[quick.uid].error == ""
         open_barrier(barrier)
-        joined = {call.result()[slow[2]].SerializeToString() for call in again}
+        joined = {call.result()[slow.uid].SerializeToString() for call in again}
 
     assert len(joined) == 1
-    assert vendor.calls().count(f"prepare {slow[2]}") == 1
-    assert vendor.cdi_file(slow[2]).exists()
+    assert vendor.calls().count(f"prepare {slow.uid}") == 1
+    assert vendor.cdi_file(slow.uid).exists()
 
 
 @pytest.mark.any_cluster
@@ -405,15 +405,15 @@ def test_a_driver_that_hangs_keeps_no_call_waiting(
     undone = kubelet.unprepare(slow, timeout=2.0)
     assert time.monotonic() - began < 20.0 * slowdown(), "the limit counts, not the kubelet's"
 
-    assert first[quick[2]].error == ""
+    assert first[quick.uid].error == ""
     for answers in (first, again):
-        assert answers[slow[2]].error.endswith("s, still running; the kubelet will retry")
-    assert "an earlier call for this claim has not ended" in undone[slow[2]].error
+        assert answers[slow.uid].error.endswith("s, still running; the kubelet will retry")
+    assert "an earlier call for this claim has not ended" in undone[slow.uid].error
     open_barrier(barrier)
-    wait_for("it is prepared", lambda: kubelet.prepare(slow, timeout=5.0)[slow[2]].error == "")
-    assert kubelet.unprepare(slow)[slow[2]].error == ""
-    calls = [call for call in vendor.calls() if slow[2] in call]
-    assert calls == [f"prepare {slow[2]}", f"unprepare {slow[2]}"]
+    wait_for("it is prepared", lambda: kubelet.prepare(slow, timeout=5.0)[slow.uid].error == "")
+    assert kubelet.unprepare(slow)[slow.uid].error == ""
+    calls = [call for call in vendor.calls() if slow.uid in call]
+    assert calls == [f"prepare {slow.uid}", f"unprepare {slow.uid}"]
 
 
 @pytest.mark.slow
@@ -426,21 +426,21 @@ def test_an_unprepare_that_the_kubelet_gave_up_does_not_run_later(
     barrier = vendor.barrier("a")
     kubelet = vendor.kubelet()
 
-    first = kubelet.prepare(claim, timeout=1.5)[claim[2]]
-    undone = kubelet.unprepare(claim, timeout=1.5)[claim[2]]
+    first = kubelet.prepare(claim, timeout=1.5)[claim.uid]
+    undone = kubelet.unprepare(claim, timeout=1.5)[claim.uid]
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         last = pool.submit(kubelet.prepare, claim, timeout=20.0)
-        joined = kubelet.prepare(claim, timeout=1.5)[claim[2]]  # the last one is there by now
+        joined = kubelet.prepare(claim, timeout=1.5)[claim.uid]  # the last one is there by now
         with barrier.open("wb"):
             barrier.unlink()
             barrier.write_bytes(b"")  # nobody has to wait any more
-        answer = last.result(25)[claim[2]]
+        answer = last.result(25)[claim.uid]
 
     for early in (first, undone, joined):
         assert "the kubelet will retry" in early.error
     assert answer.error == ""
-    assert vendor.calls() == [f"prepare {claim[2]}"]
-    assert vendor.cdi_file(claim[2]).exists()
+    assert vendor.calls() == [f"prepare {claim.uid}"]
+    assert vendor.cdi_file(claim.uid).exists()
 
 
 def test_130_calls_that_hang_leave_the_driver_alive(
@@ -451,7 +451,7 @@ def test_130_calls_that_hang_leave_the_driver_alive(
     )
     driver = started(start_driver(*arguments, **VENDOR_PROGRAM))
     slow, barrier = make(vendor, AllocatedDevice("slow-a", VENDOR)), vendor.barrier("a")
-    named = dra_v1_pb2.Claim(namespace=slow[0], name=slow[1], uid=slow[2])
+    named = dra_v1_pb2.Claim(namespace=slow.namespace, name=slow.name, uid=slow.uid)
     request = dra_v1_pb2.NodePrepareResourcesRequest(claims=[named])
     with channel(vendor.service()) as opened:
         prepare = dra_v1_pb2_grpc.DRAPluginStub(opened).NodePrepareResources
@@ -464,7 +464,7 @@ def test_130_calls_that_hang_leave_the_driver_alive(
             assert not any(call.done() for call in calls)
         finally:
             open_barrier(barrier)
-        assert [call.result().claims[slow[2]].error for call in calls] == [""] * 130
+        assert [call.result().claims[slow.uid].error for call in calls] == [""] * 130
 
     def counted(operation: str) -> float:
         series = f'claim_operation_seconds_count{{operation="{operation}",result="done"}} '

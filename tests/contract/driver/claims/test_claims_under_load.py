@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from dra_testing.driver.prepared_claims import Claim, Node
+from dra_testing.driver.kubelet import Claim
+from dra_testing.driver.prepared_claims import Node
 from dra_testing.plugins.soak import FACTOR
 from dra_testing.programs.program import Program
 from dra_testing.sample_drivers import unreliable_driver

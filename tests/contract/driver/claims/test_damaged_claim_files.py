@@ -164,10 +164,10 @@ def test_damaged_requests_affect_no_prepared_claim(
 ) -> None:
     node = Node(short_path, control_plane, start_driver)
     driver = node.start()
-    kept, (namespace, name, uid) = node.claim("plain-0"), node.claim("plain-1")
+    kept, claim = node.claim("plain-0"), node.claim("plain-1")
     names, files = node.device_ids(kept), node.files()
-    claim = dra_v1_pb2.Claim(namespace=namespace, name=name, uid=uid)
-    request = dra_v1_pb2.NodePrepareResourcesRequest(claims=[claim]).SerializeToString()
+    named = dra_v1_pb2.Claim(namespace=claim.namespace, name=claim.name, uid=claim.uid)
+    request = dra_v1_pb2.NodePrepareResourcesRequest(claims=[named]).SerializeToString()
     service = dra_v1_pb2.DESCRIPTOR.services_by_name["DRAPlugin"].full_name
     codes = set()
     with channel(node.harness.service()) as opened:
@@ -176,7 +176,7 @@ def test_damaged_requests_affect_no_prepared_claim(
             call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = opened.unary_unary(method)
             codes.add(call.future(content, timeout=30).code())
     assert codes == {grpc.StatusCode.OK, grpc.StatusCode.UNKNOWN}, f"DRAGOMAN_SEED={SEED}"
-    assert node.unprepare((namespace, name, uid)) == ""
+    assert node.unprepare(claim) == ""
     assert (node.files(), node.device_ids(kept)) == (files, names)
     assert not [
         item for item in driver.events("claim operation failed") if item["level"] == "error"

@@ -43,7 +43,7 @@ def test_all_characters_are_written(node):
     assert node.prepare(claim) == ""
 
     def devices():
-        return node.cluster.api("GET", f"{CLAIMS}/{claim[1]}")["status"].get("devices")
+        return node.cluster.api("GET", f"{CLAIMS}/{claim.name}")["status"].get("devices")
 
     assert wait_for("the status", devices, 20)[0]["data"] == DATA | {"file": "x-\ufffd"}
 
@@ -59,6 +59,6 @@ def test_each_claim_whose_status_is_refused_has_an_event(node, status):
 
         def reported():
             text = json.dumps(node.cluster.api("GET", "/api/v1/namespaces/default/events"))
-            return all(f"status.devices of claim default/{name}" in text for _, name, _ in claims)
+            return all(f"status.devices of claim default/{claim.name}" in text for claim in claims)
 
         wait_for("an Event for each claim", reported, 20)

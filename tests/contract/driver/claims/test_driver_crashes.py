@@ -18,8 +18,9 @@ from typing import TYPE_CHECKING
 import grpc
 import pytest
 
+from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import VENDOR_PROGRAM
-from dra_testing.driver.prepared_claims import Claim, Node
+from dra_testing.driver.prepared_claims import Node
 from dra_testing.plugins.soak import FACTOR
 from dra_testing.programs.program import Program
 from testcluster.polling import wait_for
@@ -108,7 +109,7 @@ def test_after_a_crash_each_device_has_one_claim(node: Node, verb: str, count: i
             check(node, pair, point)
         assert len(node.files()) == 2, point
     assert node.device_ids(other) == names
-    assert node.harness.calls().count(f"prepare {other[2]}") == 1
+    assert node.harness.calls().count(f"prepare {other.uid}") == 1
 
 
 def test_crashes_and_reboots_at_random_moments_with_50_claims(node: Node) -> None:
@@ -130,9 +131,9 @@ def test_crashes_and_reboots_at_random_moments_with_50_claims(node: Node) -> Non
         driver = node.start()
         answers = kubelet.prepare(*rivals) | kubelet.prepare(*claims)
         for claim, rival in zip(claims, rivals, strict=True):
-            errors = sorted(answers[one[2]].error for one in (claim, rival))
+            errors = sorted(answers[one.uid].error for one in (claim, rival))
             assert (errors[0], "is in use" in errors[1]) == ("", True), errors
-        assert not any(answers[claim[2]].error for claim in claims[:5]), "a claim was lost"
+        assert not any(answers[claim.uid].error for claim in claims[:5]), "a claim was lost"
         assert not any(answer.error for answer in kubelet.unprepare(*claims, *rivals).values())
         assert node.files() == set()
     assert "ClaimRecordDamaged" not in node.event_reasons()
@@ -161,7 +162,7 @@ def test_after_a_crash_at_the_start_claims_are_prepared_again(node: Node) -> Non
         return node.launch(program=program)
 
     def wait(driver: Program) -> None:
-        files = [node.harness.cdi_file(claim[2]) for claim in claims]
+        files = [node.harness.cdi_file(claim.uid) for claim in claims]
         wait_for(
             "the claims are prepared again, or a crash",
             lambda: all(file.exists() for file in files) or driver.process.poll() is not None,

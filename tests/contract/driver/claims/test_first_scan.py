@@ -39,7 +39,7 @@ def test_only_a_new_claim_waits(node):
         driver.wait_for("claim operation waits")
         assert node.prepare(old) == ""
         assert node.unprepare(old) == ""
-        assert calls(node) == [f"unprepare {old[2]}"]
+        assert calls(node) == [f"unprepare {old.uid}"]
         (node.harness.folder / "scanning").unlink()
         assert waiting.result() == ""
 
@@ -60,6 +60,6 @@ def test_after_a_reboot_the_recovery_waits_and_delays_no_unprepare(node):
     node.reboot()
     node.start("--option=count=2").wait_for("claim operation waits")
     assert node.unprepare(ended) == ""
-    assert calls(node) == [f"unprepare {ended[2]}"]
+    assert calls(node) == [f"unprepare {ended.uid}"]
     (node.harness.folder / "scanning").unlink()
-    wait_for("the other claim is prepared again", node.harness.cdi_file(kept[2]).exists)
+    wait_for("the other claim is prepared again", node.harness.cdi_file(kept.uid).exists)

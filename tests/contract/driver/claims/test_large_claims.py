@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from dra_core.wire import weights
+from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import VENDOR, open_barrier
 from dra_testing.driver.prepared_claims import Node
 from dra_testing.objects import large_objects
@@ -39,14 +40,14 @@ class TenantsNode(Node):
             "reservedFor": [consumer() for _ in range(consumers)],
         }
         self.cluster.client.ok("PUT", f"{PATH}/{name}/status", compact(made))
-        return "default", name, made["metadata"]["uid"]
+        return Claim("default", name, made["metadata"]["uid"])
 
     def weight(self, claim):
-        return weights.of_value(self.cluster.api("GET", f"{PATH}/{claim[1]}"))
+        return weights.of_value(self.cluster.api("GET", f"{PATH}/{claim.name}"))
 
     def grow(self, claim):
         """Adds labels, until the claim weighs more than a new one may."""
-        large_objects.add_labels(self.cluster.client, f"{PATH}/{claim[1]}")
+        large_objects.add_labels(self.cluster.client, f"{PATH}/{claim.name}")
 
     def errors(self, claims):
         """Prepares the claims in one call, which is repeated after a timeout."""
@@ -105,9 +106,9 @@ def test_a_new_claim_that_is_too_large_is_refused_and_the_others_are_prepared(no
 
     answers = node.harness.kubelet().prepare(large, ordinary)
 
-    assert f"claim default/large (UID {large[2]}) {TOO_LARGE}" in answers[large[2]].error
-    assert answers[ordinary[2]].error == ""
-    assert node.harness.calls() == [f"prepare {ordinary[2]}"]
+    assert f"claim default/large (UID {large.uid}) {TOO_LARGE}" in answers[large.uid].error
+    assert answers[ordinary.uid].error == ""
+    assert node.harness.calls() == [f"prepare {ordinary.uid}"]
     assert node.unprepare(large) == ""
     counted = 'seconds_count{operation="prepare",result="invalid_parameters"} 1.0'
     wait_for("it counts as its author's mistake", lambda: counted in driver.get("/metrics")[1])
@@ -141,7 +142,7 @@ def test_a_prepared_claim_is_served_after_it_has_grown(node, left):
     if left == "the checkpoint":
         node.reboot()
     if left == "the CDI file":
-        node.harness.checkpoint(claim[2]).unlink()
+        node.harness.checkpoint(claim.uid).unlink()
 
     def device_statuses():
         return node.cluster.api("GET", f"{PATH}/grows")["status"].get("devices")

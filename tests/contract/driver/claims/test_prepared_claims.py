@@ -15,6 +15,7 @@ import pytest
 
 from dra_core.claims import cdi, checkpoints
 from dra_testing.api.fault_proxy import FaultProxy
+from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import VENDOR, AllocatedDevice, open_barrier
 from dra_testing.driver.prepared_claims import Node, rewrite
 from dra_testing.driver.slice_watcher import driver_kubeconfig, make_node
@@ -49,7 +50,7 @@ def test_a_device_of_another_claim_is_refused_until_that_is_unprepared(node: Nod
     error = node.prepare(second)
 
     assert f"device {node.harness.node}/plain-0 is in use on this node by claim" in error
-    assert first[2] in error
+    assert first.uid in error
     assert error.endswith("the kubelet will retry")
     assert node.files() == before
     assert node.unprepare(first) == ""
@@ -59,9 +60,9 @@ def test_a_device_of_another_claim_is_refused_until_that_is_unprepared(node: Nod
 def test_the_driver_gets_no_invalid_uid_and_undoes_an_unknown_claim_once(node):
     node.start()
     for call in (node.prepare, node.unprepare):
-        assert "claim UID" in call(("default", "c", "../other"))
+        assert "claim UID" in call(Claim("default", "c", "../other"))
     for _ in range(2):
-        assert node.unprepare(("default", "c", "unknown")) == ""
+        assert node.unprepare(Claim("default", "c", "unknown")) == ""
     assert node.harness.calls() == ["unprepare unknown"]
 
 
@@ -74,7 +75,7 @@ def test_the_kubelet_cannot_prepare_a_claim_of_another_node(node):
 
     assert f"is allocated on another node than {node.harness.node}" in node.prepare(claim)
 
-    assert node.harness.calls() == [f"prepare {claim[2]}"]
+    assert node.harness.calls() == [f"prepare {claim.uid}"]
 
 
 def test_a_device_is_in_use_while_it_is_prepared(node: Node) -> None:
@@ -84,7 +85,7 @@ def test_a_device_is_in_use_while_it_is_prepared(node: Node) -> None:
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         running = pool.submit(node.prepare, first)
         wait_for("the driver prepares", node.harness.calls)
-        assert first[2] in node.prepare(second)
+        assert first.uid in node.prepare(second)
         open_barrier(barrier)
         assert running.result() == ""
 
@@ -145,10 +146,10 @@ def test_a_claim_that_cannot_be_written_holds_no_device(node: Node, folder: str)
 
 
 def test_unprepare_needs_no_api_server(node: Node) -> None:
-    claim, unknown = node.claim("plain-0"), ("default", "unknown", "some-uid")
+    claim, unknown = node.claim("plain-0"), Claim("default", "unknown", "some-uid")
     first = node.start()
     assert node.prepare(claim) == ""
-    node.claims.delete(claim[1])
+    node.claims.delete(claim.name)
     first.kill()
     node.harness.credentials = kubeconfig.write(node.harness.folder / "no-api-server")
     node.start()
@@ -156,8 +157,8 @@ def test_unprepare_needs_no_api_server(node: Node) -> None:
 
     answers = node.harness.kubelet().unprepare(claim, unknown)
 
-    assert answers[claim[2]].error.endswith("the device is busy")
-    assert answers[unknown[2]].error == ""
+    assert answers[claim.uid].error.endswith("the device is busy")
+    assert answers[unknown.uid].error == ""
     (node.harness.folder / "busy").unlink()
     assert node.unprepare(claim) == ""
     assert node.unprepare(claim) == ""
@@ -171,7 +172,7 @@ def test_a_claim_with_another_device_is_prepared_anew(node: Node) -> None:
     node.claims.allocate(claim, [AllocatedDevice("plain-1", VENDOR)])
     assert node.prepare(claim) == ""
     assert node.devices_in_cdi_file(claim) == ["plain-1"]
-    assert node.harness.calls() == [f"{v} {claim[2]}" for v in ("prepare", "unprepare", "prepare")]
+    assert node.harness.calls() == [f"{v} {claim.uid}" for v in ("prepare", "unprepare", "prepare")]
     assert node.prepare(other) == ""
 
 
@@ -209,8 +210,8 @@ def test_after_a_reboot_claims_are_prepared_again_without_a_call(node: Node, boo
     node.start()
 
     for claim in claims:
-        wait_for("the claim is prepared again", node.harness.cdi_file(claim[2]).exists)
-        assert node.harness.calls().count(f"prepare {claim[2]}") == 2
+        wait_for("the claim is prepared again", node.harness.cdi_file(claim.uid).exists)
+        assert node.harness.calls().count(f"prepare {claim.uid}") == 2
     assert [node.device_ids(claim) for claim in claims] == names
     assert len(node.harness.calls()) == 6
 
@@ -221,7 +222,7 @@ def test_after_a_reboot_deleted_and_moved_claims_have_no_devices(node: Node) -> 
     assert [node.prepare(claim) for claim in (deleted, moved)] == ["", ""]
     first.stop()
     node.reboot()
-    node.claims.delete(deleted[1])
+    node.claims.delete(deleted.name)
     node.claims.allocate(moved, [AllocatedDevice("plain-1", VENDOR, pool="another-node")])
 
     node.start()
@@ -249,7 +250,7 @@ def test_missing_cdi_files_are_written_again_without_a_call(node: Node) -> None:
     claims = [node.claim(f"plain-{n}") for n in range(3)]
     first = node.start()
     names = [node.device_ids(claim) for claim in claims]
-    files = [node.harness.cdi_file(claim[2]) for claim in claims]
+    files = [node.harness.cdi_file(claim.uid) for claim in claims]
     first.kill()
     files[0].unlink()
     files[1].write_text("{")
@@ -294,9 +295,9 @@ def test_a_failed_repeated_prepare_keeps_the_devices_of_a_running_pod(node):
     barrier.write_text("the card does not answer")
     driver.wait_for("claim operation failed")
 
-    assert node.harness.calls() == [f"prepare {claim[2]}"] * 2
+    assert node.harness.calls() == [f"prepare {claim.uid}"] * 2
     assert node.files() == before
-    assert claim[2] in node.prepare(node.claim("slow-a"))
+    assert claim.uid in node.prepare(node.claim("slow-a"))
     barrier.unlink()
     barrier.write_text("it still does not")
     assert "it still does not" in node.prepare(claim), "the old edits are no answer"
@@ -310,7 +311,7 @@ def test_no_container_starts_with_an_absent_device_until_it_is_prepared_again(no
     (node.harness.folder / "suffix").write_text(" in another slot")
     driver.signal(signal.SIGHUP)
     driver.wait_for("claim operation failed")
-    assert cdi.is_blocked(json.loads(node.harness.cdi_file(claim[2]).read_text()))
+    assert cdi.is_blocked(json.loads(node.harness.cdi_file(claim.uid).read_text()))
 
     driver.stop()
     (node.harness.folder / "suffix").unlink()
@@ -323,7 +324,7 @@ def test_no_container_starts_with_an_absent_device_until_it_is_prepared_again(no
 def test_the_status_of_a_claim_follows_what_prepare_returns(node):
     driver = node.start()
     claim = node.claim("described-0", "plain-0")
-    path = f"/apis/resource.k8s.io/v1/namespaces/default/resourceclaims/{claim[1]}"
+    path = f"/apis/resource.k8s.io/v1/namespaces/default/resourceclaims/{claim.name}"
 
     def has_data(*expected):
         def data():
@@ -356,7 +357,7 @@ def test_a_repeated_call_reaches_the_vendor_only_on_request(node, repeats):
     for call in (node.prepare, node.prepare, node.unprepare, node.unprepare):
         assert call(claim) == ""
     assert [node.unprepare(unknown), node.unprepare(unknown)] == ["", ""]
-    once = [f"prepare {claim[2]}", f"unprepare {claim[2]}", f"unprepare {unknown[2]}"]
+    once = [f"prepare {claim.uid}", f"unprepare {claim.uid}", f"unprepare {unknown.uid}"]
     assert node.harness.calls() == [call for call in once for _ in range(1 + repeats)]
 
 
@@ -370,7 +371,7 @@ def test_a_claim_that_is_prepared_again_keeps_the_counters_of_a_removed_device(n
     (node.harness.plugin_dir / "published.json").unlink(missing_ok=True)
     node.start("--option=card=yes")
     assert node.prepare(whole) == ""
-    record = checkpoints.decode(node.harness.checkpoint(whole[2]).read_bytes())
+    record = checkpoints.decode(node.harness.checkpoint(whole.uid).read_bytes())
     assert [device.device for device in record.hardware] == ["part-whole"]
 
 
@@ -384,7 +385,7 @@ def test_claims_of_a_driver_without_records_are_kept(node: Node) -> None:
     node.start()
     assert "plain-0 is in use" in node.prepare(node.claim("plain-0"))
     assert node.unprepare(claims[1]) == ""
-    wait_for("a record", node.harness.checkpoint(claims[0][2]).exists)
+    wait_for("a record", node.harness.checkpoint(claims[0].uid).exists)
     assert node.device_ids(claims[0]) == names[0]
     assert node.unprepare(claims[0]) == ""
     assert node.files() == set()
@@ -402,11 +403,11 @@ def test_claims_that_share_a_device_are_recovered_without_their_records(
     first.kill()
     for claim in claims[:2]:
         if loss == "of records":
-            node.harness.checkpoint(claim[2]).unlink()
+            node.harness.checkpoint(claim.uid).unlink()
         else:  # as after a power failure
-            node.harness.checkpoint(claim[2]).write_bytes(b"")
-            node.harness.cdi_file(claim[2]).unlink()
-    (node.harness.cdi / f"{node.harness.cdi_file(claims[0][2]).stem}_copy.json").write_text("{}")
+            node.harness.checkpoint(claim.uid).write_bytes(b"")
+            node.harness.cdi_file(claim.uid).unlink()
+    (node.harness.cdi / f"{node.harness.cdi_file(claims[0].uid).stem}_copy.json").write_text("{}")
 
     node.start()
 
@@ -421,7 +422,7 @@ def test_two_instances_do_not_prepare_the_same_device(node: Node) -> None:
         node.start(f"--pod-uid={pod}")
     first, second = node.claim("plain-0"), node.claim("plain-0")
     assert node.prepare(first, "old") == ""
-    assert first[2] in node.prepare(second, "new")
+    assert first.uid in node.prepare(second, "new")
     assert node.unprepare(first, "new") == ""
     assert node.prepare(second, "old") == ""
 
@@ -449,7 +450,7 @@ def test_a_late_prepare_of_the_old_instance_runs_neither_beside_nor_after_the_ne
     old.signal(signal.SIGCONT)
 
     assert node.unprepare(claim, "old") == "", "it waits for the late prepare"
-    assert node.harness.calls() == [f"prepare {claim[2]}", *[f"unprepare {claim[2]}"] * 2]
+    assert node.harness.calls() == [f"prepare {claim.uid}", *[f"unprepare {claim.uid}"] * 2]
     assert node.files() == set()
 
 
@@ -458,8 +459,8 @@ def test_a_device_can_be_released_by_deleting_the_files_of_its_claim(node: Node)
     node.start()
     first, second = node.claim("plain-0"), node.claim("plain-0")
     assert node.prepare(first) == ""
-    node.harness.checkpoint(first[2]).unlink()
-    node.harness.cdi_file(first[2]).unlink()
+    node.harness.checkpoint(first.uid).unlink()
+    node.harness.cdi_file(first.uid).unlink()
     wait_for("the device is free", lambda: node.prepare(second) == "")
 
 
@@ -470,7 +471,7 @@ def test_a_record_with_unknown_and_missing_fields_is_used(node: Node) -> None:
     names = node.device_ids(claim)
     first.stop()
     node.reboot()
-    path = node.harness.checkpoint(claim[2])
+    path = node.harness.checkpoint(claim.uid)
 
     def change(data: dict[str, Any]) -> None:
         data |= {"future": {"a": [1]}}
@@ -480,7 +481,7 @@ def test_a_record_with_unknown_and_missing_fields_is_used(node: Node) -> None:
     rewrite(path, change)
     node.start()
 
-    wait_for("the claim is prepared again", node.harness.cdi_file(claim[2]).exists)
+    wait_for("the claim is prepared again", node.harness.cdi_file(claim.uid).exists)
     assert node.device_ids(claim) == names
     data = json.loads(path.read_bytes().splitlines()[1])
     assert data["future"] == {"a": [1]}
@@ -497,7 +498,7 @@ def test_a_record_of_this_format_can_always_be_read(node: Node) -> None:
     node.harness.credentials = kubeconfig.write(node.harness.folder / "no-api-server")
     node.start()
     wait_for("the claim is prepared again", node.harness.cdi_file(uid).exists)
-    assert node.unprepare(("default", "train", uid)) == ""
+    assert node.unprepare(Claim("default", "train", uid)) == ""
     assert node.harness.calls()[-1] == f"unprepare {uid}"
 
 
@@ -511,7 +512,7 @@ def test_a_damaged_record_is_replaced_and_holds_its_devices(
     first = node.start()
     names = node.device_ids(claim)
     first.kill()
-    path = node.harness.checkpoint(claim[2])
+    path = node.harness.checkpoint(claim.uid)
     good = path.read_bytes()
     bad = {
         "empty": b"",
@@ -521,7 +522,7 @@ def test_a_damaged_record_is_replaced_and_holds_its_devices(
     }[damage]
     path.write_bytes(bad)
     if not with_cdi_file:
-        node.harness.cdi_file(claim[2]).unlink()
+        node.harness.cdi_file(claim.uid).unlink()
 
     driver = node.start()
 
@@ -529,7 +530,7 @@ def test_a_damaged_record_is_replaced_and_holds_its_devices(
     assert path.with_suffix(".damaged").read_bytes() == bad
     wait_for("the claim has a new record", path.exists)
     driver.wait_for("claim record damaged")
-    assert claim[2] in node.prepare(other)
+    assert claim.uid in node.prepare(other)
     assert node.device_ids(claim) == names
     wait_for("an Event", lambda: "ClaimRecordDamaged" in node.event_reasons())
     assert node.unprepare(claim) == ""
@@ -546,9 +547,9 @@ def test_only_claims_that_are_certainly_gone_are_orphans(node: Node) -> None:
     assert not any(map(node.prepare, (deleted, replaced, normal, *unknown)))
     driver.stop()
     path = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
-    spec = node.cluster.api("DELETE", f"{path}/{replaced[1]}")["spec"]
-    node.cluster.api("POST", path, {"metadata": {"name": replaced[1]}, "spec": spec})
-    node.claims.delete(deleted[1])
+    spec = node.cluster.api("DELETE", f"{path}/{replaced.name}")["spec"]
+    node.cluster.api("POST", path, {"metadata": {"name": replaced.name}, "spec": spec})
+    node.claims.delete(deleted.name)
     before = node.files()
     with contextlib.closing(FaultProxy(node.harness.credentials, node.harness.folder)) as proxy:
 
@@ -557,7 +558,7 @@ def test_only_claims_that_are_certainly_gone_are_orphans(node: Node) -> None:
             proxy.add(lambda call: call.path.endswith(name), status=status)
 
         for claim, status in zip(unknown, (500, 403, 404), strict=True):
-            fail(claim[1], status)
+            fail(claim.name, status)
         flags = f"--kubeconfig={proxy.kubeconfig}", "--orphan-interval=0.2"
         driver = node.start(*flags, "--http-address=127.0.0.1:0", "--log-level=debug")
         wait_for("the metric", lambda: "dra_driver_orphaned_claims 2" in driver.get("/metrics")[1])
@@ -567,7 +568,7 @@ def test_only_claims_that_are_certainly_gone_are_orphans(node: Node) -> None:
         assert node.files() == before
 
         driver = node.start(*flags, "--on-orphan=unprepare")
-        left = {name for name in before if deleted[2] not in name and replaced[2] not in name}
+        left = {name for name in before if deleted.uid not in name and replaced.uid not in name}
         wait_for("both are unprepared", lambda: node.files() == left)
         wait_for("the device is free", lambda: node.prepare(node.claim("plain-0")) == "")
         driver.stop()

@@ -9,6 +9,7 @@ import shutil
 import pytest
 
 from dra_cli import app
+from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import VENDOR, AllocatedDevice
 from dra_testing.driver.prepared_claims import Node
 from testcluster.polling import wait_for
@@ -42,9 +43,9 @@ def prepare_as_1037c30(node, claim, device="part-half-0"):
     """Write the CDI file of that release for another claim."""
     folder = RELEASES / "1037c30" / "cdi"
     (path,) = (path for path in folder.iterdir() if "part-half-0" in path.read_text())
-    text = path.read_text().replace(path.stem.rpartition("_")[2], claim[2])
+    text = path.read_text().replace(path.stem.rpartition("_")[2], claim.uid)
     node.harness.cdi.mkdir(exist_ok=True)
-    node.harness.cdi_file(claim[2]).write_text(text.replace("part-half-0", device))
+    node.harness.cdi_file(claim.uid).write_text(text.replace("part-half-0", device))
 
 
 def state(node, command, *more):
@@ -66,14 +67,14 @@ def test_claims_of_a_release_keep_their_devices(node, capsys, release):
     with node.outage() as proxy:
         new = [node.claim(d) for d in ("plain-0", "plain-1", "shared", "part-whole", "part-half-1")]
         proxy.clear()
-        proxy.add(lambda call: not call.path.endswith(tuple(c[1] for c in new)), status=503)
+        proxy.add(lambda call: not call.path.endswith(tuple(c.name for c in new)), status=503)
         driver = node.start(*OPTIONS)
 
         *refused, fitting = map(node.prepare, new)
         assert [sum(uid in error for uid in uids) for error in refused] == [1] * 4
         assert fitting == ""
         assert not driver.events("claim record damaged")
-        assert [node.unprepare(("default", "any", uid)) for uid in uids] == [""] * 4
+        assert [node.unprepare(Claim("default", "any", uid)) for uid in uids] == [""] * 4
         assert len(node.files()) == 2
         assert node.prepare(new[0]) == ""
         driver.kill()
@@ -89,10 +90,10 @@ def test_a_record_of_today_has_all_that_143b76f_reads(node):
     node.start(*OPTIONS)
     assert node.prepare(claim) == ""
 
-    header, body = node.harness.checkpoint(claim[2]).read_bytes().splitlines()
+    header, body = node.harness.checkpoint(claim.uid).read_bytes().splitlines()
 
     assert json.loads(header) == {"version": 1, "sha256": hashlib.sha256(body).hexdigest()}
-    old = json.loads(path.read_text().replace(path.stem, claim[2]).splitlines()[1])
+    old = json.loads(path.read_text().replace(path.stem, claim.uid).splitlines()[1])
     new = json.loads(body)
     assert new["cdi"] == old["cdi"]
     assert type(new["bootID"]) is str
@@ -104,19 +105,19 @@ def test_claims_of_1037c30_get_records_and_a_deleted_one_is_reported(node):
     running, deleted, moved = (node.claim(f"plain-{n}") for n in range(3))
     for number, claim in enumerate((running, deleted, moved)):
         prepare_as_1037c30(node, claim, f"plain-{number}")
-    node.claims.delete(deleted[1])
+    node.claims.delete(deleted.name)
     node.claims.allocate(moved, [AllocatedDevice("plain-2", VENDOR, pool="other")], node="other")
-    before = json.loads(node.harness.cdi_file(running[2]).read_text())
+    before = json.loads(node.harness.cdi_file(running.uid).read_text())
 
     driver = node.start("--orphan-interval=0.2", "--http-address=127.0.0.1:0", "--log-level=debug")
 
-    wait_for("a record", node.harness.checkpoint(running[2]).exists)
+    wait_for("a record", node.harness.checkpoint(running.uid).exists)
     assert node.device_ids(running) == [f"{before['kind']}={before['devices'][0]['name']}"]
     wait_for("the metric", lambda: "dra_driver_orphaned_claims 2" in driver.get("/metrics")[1])
     wait_for("an Event", lambda: "ClaimOrphaned" in node.event_reasons())
-    assert deleted[2] in node.prepare(node.claim("plain-1")), "its containers may run"
-    assert moved[2] in node.prepare(node.claim("plain-2"))
-    assert node.harness.calls() == [f"prepare {running[2]}"]
+    assert deleted.uid in node.prepare(node.claim("plain-1")), "its containers may run"
+    assert moved.uid in node.prepare(node.claim("plain-2"))
+    assert node.harness.calls() == [f"prepare {running.uid}"]
     driver.kill()
 
     node.start("--orphan-interval=0.2", "--on-orphan=unprepare")
@@ -137,14 +138,14 @@ def test_a_deleted_claim_without_a_record_is_released_only_with_the_kubelets_fol
     driver = node.start()
     assert node.prepare(claim) == ""
     driver.kill()
-    node.claims.delete(claim[1])
-    records = node.harness.checkpoint(claim[2])
+    node.claims.delete(claim.name)
+    records = node.harness.checkpoint(claim.uid)
     records.unlink() if lost == "the records" else shutil.rmtree(node.harness.kubelet_root)
 
     driver = node.start()
 
     driver.wait_for("claim orphaned" if lost == "the records" else "stale claim released")
-    assert (claim[2] in node.prepare(other)) == (lost == "the records")
+    assert (claim.uid in node.prepare(other)) == (lost == "the records")
 
 
 @pytest.mark.parametrize("outage", [False, True])
@@ -154,27 +155,27 @@ def test_records_that_a_rollback_to_1037c30_replaced_hold_no_device(node, outage
     driver = node.start()
     assert not any(map(node.prepare, claims))
     driver.kill()
-    node.harness.cdi_file(ended[2]).unlink()
-    node.claims.delete(ended[1])
+    node.harness.cdi_file(ended.uid).unlink()
+    node.claims.delete(ended.name)
     node.claims.allocate(moved, [AllocatedDevice("plain-7", VENDOR)], node=node.harness.node)
     prepare_as_1037c30(node, moved, "plain-7")
     prepare_as_1037c30(node, forced, "plain-8")
-    node.claims.delete(forced[1])
-    record = node.harness.checkpoint(same[2])
+    node.claims.delete(forced.name)
+    record = node.harness.checkpoint(same.uid)
     record.rename(record.with_suffix(".undo"))
     prepare_as_1037c30(node, same, "plain-3")
     if outage:
         with node.outage():
             driver = node.start()
-            wait_for("the CDI file is restored", node.harness.cdi_file(ended[2]).exists)
+            wait_for("the CDI file is restored", node.harness.cdi_file(ended.uid).exists)
             driver.kill()
 
     node.start("--orphan-interval=0.2")
 
     free = node.claim("plain-1", "plain-2")
     wait_for("the old devices are free", lambda: node.prepare(free) == "")
-    assert ended[2] in node.prepare(node.claim("plain-0")), "the CDI file might have been lost"
+    assert ended.uid in node.prepare(node.claim("plain-0")), "the CDI file might have been lost"
     for claim, device in ((moved, "plain-7"), (forced, "plain-8"), (same, "plain-3")):
-        assert claim[2] in node.prepare(node.claim(device))
+        assert claim.uid in node.prepare(node.claim(device))
         assert node.devices_in_cdi_file(claim) == [device]
     assert not [call for call in node.harness.calls() if call.startswith("un")]

@@ -61,7 +61,9 @@ def barrier(node, number):
 
 def close_barriers(node, claims):
     """Returns the barrier of each call, for claims with the devices slow-0, slow-1 and so on."""
-    barriers = {f"prepare {claim[2]}": barrier(node, number) for number, claim in enumerate(claims)}
+    barriers = {
+        f"prepare {claim.uid}": barrier(node, number) for number, claim in enumerate(claims)
+    }
     for path in barriers.values():
         path.unlink()
         os.mkfifo(path)
@@ -101,11 +103,11 @@ def test_a_failure_is_reported_once_and_the_doctor_shows_it(node, capsys):
     restart(node).wait_for("claim operation failed", count=3)
 
     (note,) = wait_for("an Event", lambda: warnings(node))
-    assert f"{failing[0]}/{failing[1]}" in note
+    assert f"{failing.namespace}/{failing.name}" in note
     assert note.endswith("the daemon does not start")
-    assert set(node.harness.calls()) == {f"prepare {failing[2]}", f"prepare {healthy[2]}"}
+    assert set(node.harness.calls()) == {f"prepare {failing.uid}", f"prepare {healthy.uid}"}
     (finding,) = findings()
-    assert f"ResourceClaim {failing[0]}/{failing[1]}" in finding.values()
+    assert f"ResourceClaim {failing.namespace}/{failing.name}" in finding.values()
     assert note in str(finding)
     node.claims.deallocate(failing)
     assert findings() == []
@@ -145,10 +147,10 @@ def test_new_pods_wait_for_one_repeat(node):
     kubelet = node.harness.kubelet()
     new = [node.claim("plain-0"), node.claim("plain-1")]
     with kubelet.preparing(new[0]), kubelet.preparing(new[1]):
-        wait_for("both wait", lambda: all(node.harness.checkpoint(c[2]).exists() for c in new))
+        wait_for("both wait", lambda: all(node.harness.checkpoint(c.uid).exists() for c in new))
         assert node.harness.calls() == [running]
         open_barrier(barriers[running])
-        expected = {f"prepare {claim[2]}" for claim in new}
+        expected = {f"prepare {claim.uid}" for claim in new}
         assert call_number(node, 1) in expected
         assert call_number(node, 2) in expected
     for index in range(3, 8):
@@ -165,14 +167,14 @@ def test_a_pod_that_follows_an_ended_claim_waits_for_one_repeat(node):
     barriers = close_barriers(node, claims)
     driver = restart(node)
     running = call_number(node, 0)
-    number = 0 if claims[3][2] in running else 3
+    number = 0 if claims[3].uid in running else 3
     ended, new = claims[number], node.claim(skipping[number])
-    node.claims.delete(ended[1])
+    node.claims.delete(ended.name)
     with node.harness.kubelet().preparing(new):
-        wait_for("it waits", node.harness.checkpoint(ended[2]).with_suffix(".undo").exists)
+        wait_for("it waits", node.harness.checkpoint(ended.uid).with_suffix(".undo").exists)
         open_barrier(barriers[running])
-        assert call_number(node, 1) == f"unprepare {ended[2]}"
-        assert call_number(node, 2) == f"prepare {new[2]}"
+        assert call_number(node, 1) == f"unprepare {ended.uid}"
+        assert call_number(node, 2) == f"prepare {new.uid}"
     driver.kill()
 
 
@@ -182,7 +184,7 @@ def test_a_pod_does_not_wait_for_the_queued_repeat_of_its_own_claim(node):
     barriers = close_barriers(node, claims)
     restart(node, "--claim-timeout=2")
     running = call_number(node, 0)
-    joined = next(claim for claim in reversed(claims) if claim[2] not in running)
+    joined = next(claim for claim in reversed(claims) if claim.uid not in running)
     assert "still running" in node.prepare(joined)
     assert node.harness.calls() == [running], "a call that hangs blocks all others"
     for index in range(3):
@@ -194,24 +196,24 @@ def test_an_ended_claim_is_skipped_and_keeps_its_devices(node):
     claims = prepared_earlier(node, "plain-0", "plain-1", "plain-2", "plain-3")
     deleted, deallocated, moved, running = claims
     files = node.files()
-    node.claims.delete(deleted[1])
+    node.claims.delete(deleted.name)
     node.claims.deallocate(deallocated)
     node.claims.allocate(moved, [AllocatedDevice("plain-9", VENDOR)])
     restart(node).wait_for("claim operation completed", count=4)
 
     call_number(node, 0)
-    assert node.harness.calls() == [f"prepare {running[2]}"]
+    assert node.harness.calls() == [f"prepare {running.uid}"]
     assert node.files() >= files
-    assert deleted[2] in node.prepare(node.claim("plain-0"))
+    assert deleted.uid in node.prepare(node.claim("plain-0"))
     # The kubelet starts the next pod without a call if it still knows the previous one.
     node.claims.allocate(deallocated, [AllocatedDevice("plain-1", VENDOR)])
-    assert call_number(node, 1) == f"prepare {deallocated[2]}"
+    assert call_number(node, 1) == f"prepare {deallocated.uid}"
 
 
 @pytest.mark.slow
 def test_an_outage_does_not_revive_an_ended_claim(node):
     (ended,) = prepared_earlier(node, "plain-0")
-    node.claims.delete(ended[1])
+    node.claims.delete(ended.name)
     with node.outage() as proxy:
         proxy.clear()
         restart(node).wait_for("claim not prepared again")

@@ -62,15 +62,15 @@ def test_partitions_are_refused_if_they_overrun_a_counter(node):
     error = node.prepare(quarter)
 
     assert "part-quarter needs 1 of counter 'slots' in counter set 'card', which has 4" in error
-    assert f"default/{whole[1]} (UID {whole[2]})" in error
+    assert f"default/{whole.name} (UID {whole.uid})" in error
     assert error.endswith("the kubelet will retry")
     assert node.files() == before
     assert node.prepare(node.claim("plain-0")) == ""
     assert node.unprepare(whole) == ""
     assert [node.prepare(half) for half in halves[:2]] == ["", ""]
-    assert all(half[2] in node.prepare(halves[2]) for half in halves[:2])
+    assert all(half.uid in node.prepare(halves[2]) for half in halves[:2])
     assert node.unprepare(halves[0]) == ""
-    assert halves[1][2] in node.prepare(node.claim("part-half-0", "part-quarter"))
+    assert halves[1].uid in node.prepare(node.claim("part-half-0", "part-quarter"))
     assert node.prepare(quarter) == ""
 
 
@@ -100,7 +100,7 @@ def test_two_instances_do_not_overrun_a_counter(node):
         node.start(CARD, f"--pod-uid={pod}")
     whole = node.claim("part-whole")
     assert node.prepare(whole, "old") == ""
-    assert whole[2] in node.prepare(node.claim("part-quarter"), "new")
+    assert whole.uid in node.prepare(node.claim("part-quarter"), "new")
     assert node.unprepare(whole, "new") == ""
     halves = [node.claim(f"part-half-{n}") for n in range(3)]
     with concurrent.futures.ThreadPoolExecutor(3) as pool:
@@ -118,7 +118,7 @@ def test_the_record_keeps_the_counters_of_a_partition_that_is_no_longer_reported
 
     node.start(CARD)
 
-    assert held[2] in node.prepare(node.claim("part-whole"))
+    assert held.uid in node.prepare(node.claim("part-whole"))
     assert node.prepare(node.claim("part-half-1")) == ""
 
 
@@ -137,7 +137,7 @@ def test_a_partition_that_only_a_record_knows_is_published_as_removed(node):
     device = wait_for("the partition is published", lambda: published(node)["part-half-0"])
     assert [taint["key"] for taint in device["taints"]] == [f"{VENDOR}/removed"]
     assert device["consumesCounters"][0]["counters"] == {"slots": {"value": "2"}}
-    node.claims.delete(held[1])
+    node.claims.delete(held.name)
     assert node.unprepare(held) == ""
     wait_for("it is gone", lambda: {"part-half-0", "plain-0"} & {*published(node)} == {"plain-0"})
 
@@ -148,19 +148,19 @@ def test_unknown_counters_count_as_taken(node):
     driver = node.start(CARD)
     assert node.prepare(held) == ""
     driver.kill()
-    as_first_records(node.harness.checkpoint(held[2]))
+    as_first_records(node.harness.checkpoint(held.uid))
     lose(node, "part-half-0")
 
     driver = node.start(CARD)
 
     error = node.prepare(other)
     assert "may share hardware with device part-half-0, whose counters are unknown" in error
-    assert held[2] in error
+    assert held.uid in error
     assert node.prepare(node.claim("plain-0")) == ""
     (node.harness.folder / "hidden").unlink()
     driver.signal(signal.SIGHUP)
     wait_for("the counters are known", lambda: node.prepare(other) == "")
-    record = node.harness.checkpoint(held[2])
+    record = node.harness.checkpoint(held.uid)
     wait_for("the record has them", lambda: b"consumesCounters" in record.read_bytes())
 
 
@@ -189,7 +189,7 @@ def test_dra_state_reports_claims_that_overrun_a_counter(node, capsys, counters_
         wait_for("the file", lambda: file.exists() and "part-whole" in file.read_text())
     assert node.prepare(whole) == ""
     kept = {
-        p: p.read_bytes() for p in (node.harness.checkpoint(whole[2]), *node.harness.cdi.iterdir())
+        p: p.read_bytes() for p in (node.harness.checkpoint(whole.uid), *node.harness.cdi.iterdir())
     }
     assert [node.unprepare(whole), node.prepare(half), node.prepare(plain)] == ["", "", ""]
     driver.kill()
@@ -198,12 +198,12 @@ def test_dra_state_reports_claims_that_overrun_a_counter(node, capsys, counters_
     for path, content in kept.items():
         path.write_bytes(content)
     for claim in (whole, half) if counters_in == "published.json" else ():
-        as_first_records(node.harness.checkpoint(claim[2]))
+        as_first_records(node.harness.checkpoint(claim.uid))
 
     assert app.main(verify) == 1
 
     lines = capsys.readouterr().out.splitlines()
-    (line,) = [line for line in lines if half[2] in line]
+    (line,) = [line for line in lines if half.uid in line]
     assert "needs 2 of counter 'slots'" in line
-    assert f"default/{whole[1]}" in line
+    assert f"default/{whole.name}" in line
     assert lines[-1] == "3 claims, 2 with a problem"

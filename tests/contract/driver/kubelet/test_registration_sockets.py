@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 import grpc
 import pytest
 
+from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import (
     VENDOR,
     VENDOR_PROGRAM,
@@ -52,7 +53,7 @@ def vendor(short_path: Path, control_plane: Cluster) -> DriverHarness:
 
 
 @pytest.fixture
-def slow_claim(vendor: DriverHarness, control_plane: Cluster) -> Iterator[tuple[str, str, str]]:
+def slow_claim(vendor: DriverHarness, control_plane: Cluster) -> Iterator[Claim]:
     """A claim whose device waits for the barrier 'a'."""
     claims = Claims(control_plane, vendor.node)
     yield claims.make([AllocatedDevice("slow-a", VENDOR)])
@@ -107,7 +108,9 @@ def test_a_second_process_fails_and_the_first_continues(
     assert [path.stat().st_ino for path in paths] == before
     assert first.process.poll() is None
     assert harness.kubelet().info().name == harness.driver
-    assert harness.kubelet().unprepare(("default", "claim", "some-uid"))["some-uid"].error == ""
+    assert (
+        harness.kubelet().unprepare(Claim("default", "claim", "some-uid"))["some-uid"].error == ""
+    )
 
 
 @pytest.mark.parametrize("pod_uid", ["", POD_2], ids=["refused", "side-by-side"])
@@ -140,8 +143,8 @@ def test_a_second_process_keeps_unfinished_files_of_the_first(
             return running.done()
 
         wait_for("the call is answered", is_answered)
-        assert running.result()[claim[2]].error == ""
-    assert [path.name for path in harness.cdi.iterdir()] == [harness.cdi_file(claim[2]).name]
+        assert running.result()[claim.uid].error == ""
+    assert [path.name for path in harness.cdi.iterdir()] == [harness.cdi_file(claim.uid).name]
     claims.delete_all()
 
 
@@ -160,7 +163,7 @@ def test_an_unfinished_file_of_a_killed_process_is_removed(
 
     serving(start_driver(*harness.arguments()))
 
-    wait_for("the claim is unprepared", lambda: not harness.checkpoint(claim[2]).exists())
+    wait_for("the claim is unprepared", lambda: not harness.checkpoint(claim.uid).exists())
     assert list(harness.cdi.iterdir()) == harness.unfinished_checkpoints() == []
     claims.delete_all()
 
@@ -194,7 +197,7 @@ def test_of_two_processes_that_start_at_the_same_time_one_serves(
 
 @pytest.mark.any_cluster
 def test_sigterm_lets_a_running_prepare_finish_and_leaves_no_file(
-    vendor: DriverHarness, start_driver: Start, slow_claim: tuple[str, str, str]
+    vendor: DriverHarness, start_driver: Start, slow_claim: Claim
 ) -> None:
     barrier = vendor.barrier("a")
     driver = serving(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
@@ -202,19 +205,19 @@ def test_sigterm_lets_a_running_prepare_finish_and_leaves_no_file(
         running = pool.submit(vendor.kubelet().prepare, slow_claim)
         wait_for("the driver prepares", vendor.calls)
         driver.signal(signal.SIGTERM)
-        other = ("default", "claim", "some-uid")
+        other = Claim("default", "claim", "some-uid")
         wait_for(
             "new calls are rejected",
-            lambda: "the driver is stopping" in vendor.kubelet().unprepare(other)[other[2]].error,
+            lambda: "the driver is stopping" in vendor.kubelet().unprepare(other)[other.uid].error,
         )
         assert vendor.registration().exists(), "a kubelet would hang up"
         assert not running.done()
         open_barrier(barrier)
-        answer = running.result(20)[slow_claim[2]]
+        answer = running.result(20)[slow_claim.uid]
 
     assert answer.error == ""
     assert len(answer.devices) == 1
-    assert vendor.cdi_file(slow_claim[2]).exists()
+    assert vendor.cdi_file(slow_claim.uid).exists()
     assert driver.process.wait(20) == 0
     assert {path.name for path in vendor.plugin_dir.iterdir()} <= {"claims", "published.json"}
     assert list(vendor.registry.iterdir()) == []
@@ -234,13 +237,13 @@ def test_sigterm_lets_a_prepare_finish_for_which_the_kubelet_no_longer_waits(
         driver.process.wait(8)
     open_barrier(barrier)
     assert driver.process.wait(20) == 0
-    assert vendor.cdi_file(slow_claim[2]).exists()
+    assert vendor.cdi_file(slow_claim.uid).exists()
 
 
 @pytest.mark.slow
 @pytest.mark.any_cluster
 def test_repeated_sigterm_does_not_interrupt_the_stop(
-    vendor: DriverHarness, start_driver: Start, slow_claim: tuple[str, str, str]
+    vendor: DriverHarness, start_driver: Start, slow_claim: Claim
 ) -> None:
     barrier = vendor.barrier("a")
     driver = serving(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
@@ -250,7 +253,7 @@ def test_repeated_sigterm_does_not_interrupt_the_stop(
         for _ in range(20_000):
             driver.signal(signal.SIGTERM)
         open_barrier(barrier)
-        assert running.result(20)[slow_claim[2]].error == ""
+        assert running.result(20)[slow_claim.uid].error == ""
 
     assert driver.process.wait(20) == 0
     assert {path.name for path in vendor.plugin_dir.iterdir()} <= {"claims", "published.json"}
@@ -292,7 +295,7 @@ def test_two_pods_can_serve_at_the_same_time(harness: DriverHarness, start_drive
     for pod in (POD_1, POD_2):
         kubelet = harness.kubelet(pod)
         assert kubelet.info().endpoint == str(harness.service(pod))
-        assert kubelet.unprepare(("default", "claim", "some-uid"))["some-uid"].error == ""
+        assert kubelet.unprepare(Claim("default", "claim", "some-uid"))["some-uid"].error == ""
 
     assert old.stop() == 0
     assert new.process.poll() is None

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import grpc
 import pytest
 
+from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import (
     VENDOR,
     VENDOR_PROGRAM,
@@ -51,7 +52,9 @@ class Served:
         kubelet = self.harness.kubelet()
         try:
             assert kubelet.info().endpoint == str(self.harness.service())
-            return not kubelet.unprepare(("default", "c", "some-uid"), timeout=5)["some-uid"].error
+            return not kubelet.unprepare(Claim("default", "c", "some-uid"), timeout=5)[
+                "some-uid"
+            ].error
         except grpc.RpcError:
             return False
 
@@ -130,20 +133,18 @@ def test_a_removed_plugin_folder_is_created_and_locked_again(served: Served) -> 
 
 
 @pytest.fixture
-def slow_claim(
-    short_path: Path, control_plane: Cluster
-) -> Iterator[tuple[DriverHarness, str, str, str]]:
+def slow_claim(short_path: Path, control_plane: Cluster) -> Iterator[tuple[DriverHarness, Claim]]:
     """A claim whose device waits for the barrier 'a'."""
     harness = DriverHarness(short_path, control_plane.kubeconfig, VENDOR)
     claims = Claims(control_plane, harness.node)
-    yield harness, *claims.make([AllocatedDevice("slow-a", VENDOR)])
+    yield harness, claims.make([AllocatedDevice("slow-a", VENDOR)])
     claims.delete_all()
 
 
 def test_claims_are_prepared_after_the_whole_kubelet_root_was_removed(
-    slow_claim: tuple[DriverHarness, str, str, str], start_driver: Start
+    slow_claim: tuple[DriverHarness, Claim], start_driver: Start
 ) -> None:
-    harness, namespace, name, uid = slow_claim
+    harness, claim = slow_claim
     (harness.folder / "barrier-a").touch()
     driver = start_driver(*harness.vendor_arguments(), **VENDOR_PROGRAM)
     driver.wait_for("serving")
@@ -154,29 +155,29 @@ def test_claims_are_prepared_after_the_whole_kubelet_root_was_removed(
     harness.registry.mkdir()
 
     wait_for("a kubelet can find the driver", harness.registration().is_socket)
-    assert harness.kubelet().prepare((namespace, name, uid))[uid].error == ""
-    assert harness.checkpoint(uid).exists()
+    assert harness.kubelet().prepare(claim)[claim.uid].error == ""
+    assert harness.checkpoint(claim.uid).exists()
 
 
 def test_a_running_prepare_ends_although_its_socket_was_removed(
-    slow_claim: tuple[DriverHarness, str, str, str], start_driver: Start
+    slow_claim: tuple[DriverHarness, Claim], start_driver: Start
 ) -> None:
-    harness, *claim = slow_claim
+    harness, claim = slow_claim
     barrier = harness.barrier("a")
     driver = start_driver(*harness.vendor_arguments(), **VENDOR_PROGRAM)
     driver.wait_for("serving")
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
-        running = pool.submit(harness.kubelet().prepare, (claim[0], claim[1], claim[2]))
+        running = pool.submit(harness.kubelet().prepare, claim)
         wait_for("the driver prepares", harness.calls)
         harness.service().unlink()
         wait_for("the socket is created again", harness.service().is_socket)
         driver.signal(signal.SIGTERM)
-        other = ("default", "claim", "some-uid")
+        other = Claim("default", "claim", "some-uid")
         wait_for(
             "new calls are rejected",
-            lambda: "the driver is stopping" in harness.kubelet().unprepare(other)[other[2]].error,
+            lambda: "the driver is stopping" in harness.kubelet().unprepare(other)[other.uid].error,
             forgiving=(grpc.RpcError,),  # gRPC may reuse the connection to the replaced server
         )
         open_barrier(barrier)
-        assert running.result(20)[claim[2]].error == ""
+        assert running.result(20)[claim.uid].error == ""
     assert driver.process.wait(20) == 0

@@ -16,7 +16,7 @@ from dra_protos import (
     dra_health_v1alpha1_pb2,
     dra_health_v1alpha1_pb2_grpc,
 )
-from dra_testing.driver.kubelet import channel
+from dra_testing.driver.kubelet import Claim, channel
 from dra_testing.driver.node_folders import DriverHarness, SilentServer
 from dra_testing.programs.program import Program
 from testcluster import kubeconfig
@@ -87,10 +87,10 @@ def test_all_announced_versions_are_served(harness: DriverHarness, driver: Progr
                 devices = next(r.devices for r in responses if r.devices)
             assert [item.health for item in devices] == [messages.HEALTHY] * 8
             continue
-        answers = kubelet.unprepare(("default", "claim", "some-uid"), version=version)
+        answers = kubelet.unprepare(Claim("default", "claim", "some-uid"), version=version)
         assert {uid: answer.error for uid, answer in answers.items()} == {"some-uid": ""}
         # The API server does not answer within the timeout of the kubelet.
-        answers = kubelet.prepare(("default", "claim", version), version=version, timeout=2.0)
+        answers = kubelet.prepare(Claim("default", "claim", version), version=version, timeout=2.0)
         assert list(answers) == [version]
         assert answers[version].error.endswith("still running; the kubelet will retry")
 
@@ -128,7 +128,7 @@ def test_registration_answers_within_a_second_while_prepares_hang(
     uids = [f"uid-{number}" for number in range(HANGING)]
     before = server.connections
     with concurrent.futures.ThreadPoolExecutor(HANGING) as pool:
-        calls = [pool.submit(kubelet.prepare, ("default", u, u), timeout=6.0) for u in uids]
+        calls = [pool.submit(kubelet.prepare, Claim("default", u, u), timeout=6.0) for u in uids]
         wait_for("all wait for the API server", lambda: server.connections - before >= HANGING)
         for _ in range(5):
             assert kubelet.info(timeout=1.0).name == harness.driver
@@ -153,7 +153,7 @@ def test_a_rejected_registration_is_logged_and_the_driver_continues(
     assert record["level"] == "error"
     assert record["error"] == reason
     assert kubelet.info().name == harness.driver
-    assert kubelet.unprepare(("default", "claim", "some-uid"))["some-uid"].error == ""
+    assert kubelet.unprepare(Claim("default", "claim", "some-uid"))["some-uid"].error == ""
     kubelet.notify(registered=True)
     assert driver.wait_for("registered with the kubelet")["level"] == "info"
     assert driver.stop() == 0

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from dra_testing.driver.kubelet import Kubelet
+from dra_testing.driver.kubelet import Claim, Kubelet
 from dra_testing.driver.node_folders import AllocatedDevice, Claims
 from dra_testing.driver.publisher_process import DRIVER, PublishingHarness, devices, numbered
 from dra_testing.programs.program import Program
@@ -41,7 +41,7 @@ def claims(harness: PublishingHarness) -> Iterator[Claims]:
     made.delete_all()
 
 
-def allocate(claims: Claims, device: str, pool: str = "") -> tuple[str, str, str]:
+def allocate(claims: Claims, device: str, pool: str = "") -> Claim:
     """An allocated claim that is not prepared."""
     return claims.make([AllocatedDevice(device, DRIVER, pool=pool)])
 
@@ -66,7 +66,7 @@ def test_a_removed_device_stays_until_its_claim_is_deleted(
     harness.proxy.add(lambda call: "/resourceclaims" in call.path, seconds=0.05)
     harness.start(numbered(3))
     harness.wait_for("d-0", "d-1", "d-2")
-    _, name, _ = allocate(claims, "d-1")
+    name = allocate(claims, "d-1").name
     at = len(harness.watcher.moments)
     harness.change_pools(devices("d-0"))
     harness.wait_for("d-0", "d-1")
@@ -86,7 +86,7 @@ def test_a_removed_device_stays_until_its_deleted_claim_is_unprepared(
     claim = allocate(claims, "d-1")
     answers = kubelet(harness).prepare(claim)
     assert [a.error for a in answers.values()] == [""]
-    claims.delete(claim[1])
+    claims.delete(claim.name)
     harness.set_pools(devices("d-0"))
     harness.wait_for("d-0", "d-1")
     harness.driver.stop()
@@ -196,7 +196,7 @@ def test_a_device_that_is_removed_while_it_is_prepared_stays(
     harness.wait_for("d-0", "d-1")
     claim = allocate(claims, "d-1")
     asked = threading.Event()
-    harness.proxy.add(lambda c: c.path.endswith(claim[1]), act=lambda _: asked.set(), seconds=3.0)
+    harness.proxy.add(lambda c: c.path.endswith(claim.name), act=lambda _: asked.set(), seconds=3.0)
     call = threading.Thread(target=lambda: kubelet(harness).prepare(claim))
     call.start()
     try:

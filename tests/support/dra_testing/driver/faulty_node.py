@@ -14,8 +14,9 @@ from dataclasses import dataclass
 import grpc
 
 from dra_testing.api.fault_proxy import FaultProxy
+from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import VENDOR, VENDOR_PROGRAM, AllocatedDevice
-from dra_testing.driver.prepared_claims import Claim, Node
+from dra_testing.driver.prepared_claims import Node
 from dra_testing.driver.slice_watcher import slices_of
 from dra_testing.sample_drivers import faulty_driver
 from testcluster.polling import slowdown
@@ -153,7 +154,7 @@ class FaultyNode:
             self.node.claims.deallocate(claim)
             return
         self.workloads.append(Workload(claim, results, number, is_named=self.rng.random() < 0.7))
-        self.note("allocated", claim[2], number, *(result.device for result in results))
+        self.note("allocated", claim.uid, number, *(result.device for result in results))
 
     def _one(self, condition):
         found = [workload for workload in self.workloads if condition(workload)]
@@ -170,7 +171,7 @@ class FaultyNode:
             self.end(workload)
 
     def end(self, workload):
-        self.note("ended", workload.claim[2])
+        self.note("ended", workload.claim.uid)
         workload.is_running, workload.needs = False, "unprepare"
 
     def pod_is_deleted_by_force(self):
@@ -189,11 +190,11 @@ class FaultyNode:
         if not workload.is_allocated:
             return
         workload.is_allocated = False
-        self.note("deallocated", workload.claim[2])
+        self.note("deallocated", workload.claim.uid)
         if workload.is_named:
             self.node.claims.deallocate(workload.claim)
         else:
-            self.node.claims.delete(workload.claim[1])
+            self.node.claims.delete(workload.claim.name)
 
     # -- the kubelet
 
@@ -213,7 +214,7 @@ class FaultyNode:
             if wait or future.done():
                 workload.call = None
                 if error := future.result():
-                    self.note("refused", workload.claim[2], method, error[:120])
+                    self.note("refused", workload.claim.uid, method, error[:120])
                 elif method == workload.needs:
                     self._proceed(workload)
 
@@ -233,7 +234,7 @@ class FaultyNode:
         workload.needs, workload.is_running, workload.is_prepared = "", True, True
         if "*" not in self.mode.skip:
             edits = self.node.devices_in_cdi_file(workload.claim)
-            self.note("started", workload.claim[2], workload.number, edits[0])
+            self.note("started", workload.claim.uid, workload.number, edits[0])
 
     def _hang_up(self):
         """The answers of running calls are lost."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import grpc
 
@@ -19,13 +19,21 @@ from dra_protos import (
 )
 
 
+class Claim(NamedTuple):
+    """Names a claim, as the kubelet does in its calls."""
+
+    namespace: str
+    name: str
+    uid: str
+
+
 def channel(path: Path) -> grpc.Channel:
     """A connection to a unix socket, for a ``with`` block."""
     return grpc.insecure_channel(f"unix:{path}")
 
 
 class Kubelet:
-    """Calls a driver on its two sockets. A claim is a tuple of namespace, name and UID."""
+    """Calls a driver on its two sockets."""
 
     def __init__(self, service: Path, registration: Path) -> None:
         self.service = service
@@ -49,14 +57,14 @@ class Kubelet:
                 wait_for_ready=True,
             )
 
-    def prepare(self, *claims: tuple[str, str, str], **options: Any) -> dict[str, Any]:
+    def prepare(self, *claims: Claim, **options: Any) -> dict[str, Any]:
         """Answers by UID; ``options`` are ``timeout`` and ``version``."""
         return self._call("NodePrepareResources", claims, **options)
 
     @contextlib.contextmanager
-    def preparing(self, *claims: tuple[str, str, str]) -> Iterator[Any]:
+    def preparing(self, *claims: Claim) -> Iterator[Any]:
         """The future of a call. At the end of the block the kubelet hangs up."""
-        listed = [dra_v1_pb2.Claim(namespace=c[0], name=c[1], uid=c[2]) for c in claims]
+        listed = [dra_v1_pb2.Claim(namespace=c.namespace, name=c.name, uid=c.uid) for c in claims]
         request = dra_v1_pb2.NodePrepareResourcesRequest(claims=listed)
         with channel(self.service) as opened:
             call = dra_v1_pb2_grpc.DRAPluginStub(opened).NodePrepareResources
@@ -64,12 +72,12 @@ class Kubelet:
             yield future
             future.cancel()
 
-    def unprepare(self, *claims: tuple[str, str, str], **options: Any) -> dict[str, Any]:
+    def unprepare(self, *claims: Claim, **options: Any) -> dict[str, Any]:
         """Like :meth:`prepare`."""
         return self._call("NodeUnprepareResources", claims, **options)
 
     def _call(
-        self, method: str, claims: Iterable[Any], timeout: float = 45.0, version: str = "v1"
+        self, method: str, claims: Iterable[Claim], timeout: float = 45.0, version: str = "v1"
     ) -> dict[str, Any]:
         messages, stubs = _VERSIONS[version]
         listed = [messages.Claim(namespace=ns, name=name, uid=uid) for ns, name, uid in claims]

@@ -16,7 +16,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
-from dra_testing.driver.kubelet import Kubelet
+from dra_testing.driver.kubelet import Claim, Kubelet
 from dra_testing.programs import forks
 from dra_testing.programs.program import PROGRAM, plain_environment
 from testcluster import build, kubeconfig
@@ -186,8 +186,8 @@ class Claims:
     node: str
     _made: list[str] = field(default_factory=list)
 
-    def make(self, results: Sequence[AllocatedDevice] | None) -> tuple[str, str, str]:
-        """Create a claim with this allocation, or without one; returns namespace, name and UID."""
+    def make(self, results: Sequence[AllocatedDevice] | None) -> Claim:
+        """Create a claim with this allocation, or without one."""
         name = f"claim-{uuid.uuid4().hex[:12]}"
         body = {
             "apiVersion": "resource.k8s.io/v1",
@@ -197,14 +197,14 @@ class Claims:
         }
         made = self.server.api("POST", _PATH, body)
         self._made.append(name)
-        claim = "default", name, made["metadata"]["uid"]
+        claim = Claim("default", name, made["metadata"]["uid"])
         if results is not None:
             self.allocate(claim, results)
         return claim
 
     def allocate(
         self,
-        claim: tuple[str, str, str],
+        claim: Claim,
         results: Sequence[AllocatedDevice],
         config: Sequence[Any] = (),
         node: str = "",
@@ -228,17 +228,17 @@ class Claims:
         self.deallocate(claim)
         self._set_status(claim, status)
 
-    def reserve(self, claim: tuple[str, str, str], pod: str) -> None:
+    def reserve(self, claim: Claim, pod: str) -> None:
         """Reserve an allocated claim for one more pod."""
-        status = self.server.api("GET", f"{_PATH}/{claim[1]}")["status"]
+        status = self.server.api("GET", f"{_PATH}/{claim.name}")["status"]
         status.setdefault("reservedFor", []).append(_consumer(pod))
         self._set_status(claim, status)
 
-    def deallocate(self, claim: tuple[str, str, str]) -> None:
+    def deallocate(self, claim: Claim) -> None:
         self._set_status(claim, {})
 
-    def _set_status(self, claim: tuple[str, str, str], status: dict[str, Any]) -> None:
-        path = f"{_PATH}/{claim[1]}"
+    def _set_status(self, claim: Claim, status: dict[str, Any]) -> None:
+        path = f"{_PATH}/{claim.name}"
         self.server.api("PUT", f"{path}/status", self.server.api("GET", path) | {"status": status})
 
     def delete(self, name: str) -> None:

@@ -12,6 +12,7 @@ from typing import Any
 
 from dra_core.claims import checkpoints
 from dra_testing.api.fault_proxy import FaultProxy
+from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import (
     VENDOR,
     VENDOR_PROGRAM,
@@ -22,8 +23,6 @@ from dra_testing.driver.node_folders import (
 from dra_testing.driver.slice_watcher import driver_kubeconfig, make_node
 from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
-
-Claim = tuple[str, str, str]
 
 
 class Node:
@@ -66,15 +65,15 @@ class Node:
 
     def prepare(self, claim: Claim, pod_uid: str = "", timeout: float = 45.0) -> str:
         """Returns the error."""
-        return str(self.harness.kubelet(pod_uid).prepare(claim, timeout=timeout)[claim[2]].error)
+        return str(self.harness.kubelet(pod_uid).prepare(claim, timeout=timeout)[claim.uid].error)
 
     def unprepare(self, claim: Claim, pod_uid: str = "", timeout: float = 45.0) -> str:
         """Returns the error."""
-        return str(self.harness.kubelet(pod_uid).unprepare(claim, timeout=timeout)[claim[2]].error)
+        return str(self.harness.kubelet(pod_uid).unprepare(claim, timeout=timeout)[claim.uid].error)
 
     def device_ids(self, claim: Claim) -> list[str]:
         """Prepares the claim, and returns the names of its CDI devices."""
-        answer = self.harness.kubelet().prepare(claim)[claim[2]]
+        answer = self.harness.kubelet().prepare(claim)[claim.uid]
         assert answer.error == ""
         return [name for device in answer.devices for name in device.cdi_device_ids]
 
@@ -85,7 +84,7 @@ class Node:
 
     def devices_in_cdi_file(self, claim: Claim) -> list[str]:
         """The values of the variable that containers get for each device."""
-        document = json.loads(self.harness.cdi_file(claim[2]).read_text())
+        document = json.loads(self.harness.cdi_file(claim.uid).read_text())
         return [
             variable.removeprefix("VENDOR=")
             for device in document["devices"]

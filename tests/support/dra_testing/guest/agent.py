@@ -20,7 +20,7 @@ import traceback
 import tty
 from pathlib import Path
 
-from dra_testing.driver.kubelet import Kubelet
+from dra_testing.driver.kubelet import Claim, Kubelet
 from dra_testing.guest import capture, gadgets
 
 DRIVER = "host.dragoman.internal"
@@ -66,10 +66,11 @@ def start_driver(*arguments):
         subprocess.Popen([*command, f"--kubelet-root={ROOT}", f"--cdi-dir={CDI}"], stderr=log)
 
 
-def kubelet(method, claim):
+def kubelet(method, fields):
     """Returns the error of ``prepare`` or ``unprepare``."""
     caller = Kubelet(ROOT / "plugins" / DRIVER / "dra.sock", Path())
-    return getattr(caller, method)(claim, timeout=120.0)[claim[2]].error
+    claim = Claim(*fields)  # JSON has turned it into a list
+    return getattr(caller, method)(claim, timeout=120.0)[claim.uid].error
 
 
 def start_container(uid, name):

@@ -14,10 +14,10 @@ from dra_driver.claims.preparer import KubeletDevice
 from dra_driver.kubelet import health, services
 from dra_driver.kubelet.unix_server import EventLoop, UnixServer
 from dra_protos import dra_health_v1_pb2, dra_health_v1_pb2_grpc
-from dra_testing.driver.kubelet import Kubelet, channel
+from dra_testing.driver.kubelet import Claim, Kubelet, channel
 from testcluster.polling import wait_for
 
-CLAIM = ("ns", "claim", "uid")
+CLAIM = Claim("ns", "claim", "uid")
 SHARE = AllocationResult("gpu/small", "gpu.example.com", "pool", "gpu-0", share_id="share")
 
 
