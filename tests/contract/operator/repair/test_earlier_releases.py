@@ -14,6 +14,7 @@ from dra_core.wire.pods import condition_of
 from dra_testing.programs.earlier_release import unpack_or_skip
 from dra_testing.repair import card_simulation
 from dra_testing.repair.fleet_simulation import CLIENTS, HOUR, FleetSimulation
+from dra_testing.repair.xids import DOUBLE_BIT_ECC_ERROR, FALLEN_OFF_THE_BUS
 
 pytestmark = pytest.mark.slow
 
@@ -82,7 +83,7 @@ def runner_of(release, root):
 @pytest.mark.parametrize("direction", ["upgrade", "rollback"])
 def test_a_repair_goes_on_with_nothing_done_twice(released, direction, moment):
     cluster = FleetSimulation()
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     if direction == "upgrade":
         released(cluster, f"cluster.until(lambda: cluster.{moment})")
     else:
@@ -96,7 +97,7 @@ def test_a_repair_goes_on_with_nothing_done_twice(released, direction, moment):
 @pytest.mark.parametrize("role", ["holder", "repair", "test"])
 def test_a_pod_without_the_annotation_for_karpenter_is_not_run_again(released_090, role):
     cluster = FleetSimulation()
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     released_090(cluster, f"cluster.until(lambda: cluster.live({role!r}))")
     (pod,) = cluster.live(role)
     assert "karpenter.sh/do-not-disrupt" not in pod["metadata"]["annotations"]
@@ -106,7 +107,7 @@ def test_a_pod_without_the_annotation_for_karpenter_is_not_run_again(released_09
 
 def test_a_rollback_in_mid_backoff_returns_no_card_and_it_stays_failed(released):
     cluster = FleetSimulation()
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.until(lambda: cluster.live("test"))
     cluster.delete_pods_on("node")
     cluster.run_until_outcomes("Failed TestFailed")
@@ -119,7 +120,7 @@ def test_a_rollback_in_mid_backoff_returns_no_card_and_it_stays_failed(released)
 def test_a_rollback_after_a_request_gave_way_repeats_no_reboot(released):
     cluster = FleetSimulation(1, nodes=("a", "b"))
     for card in cluster.cards:
-        cluster.report_xid(card, 79)
+        cluster.report_xid(card, FALLEN_OFF_THE_BUS)
     cluster.wait(1900)
     assert cluster.nodes_needing_reboot() == ["b"]
     cluster.reboot("a")  # the late answer

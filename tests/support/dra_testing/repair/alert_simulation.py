@@ -13,8 +13,9 @@ from dra_core.wire.pods import is_deleting
 from dra_operator.repair.prometheus import Alert
 from dra_testing.repair.fleet_simulation import FleetSimulation
 from dra_testing.repair.nvidia_simulation import ALERT, HARMLESS
+from dra_testing.repair.xids import FALLEN_OFF_THE_BUS, GSP_ERROR, GSP_TIMEOUT
 
-IN_KERNEL_LOG = (79, 119, 120)
+IN_KERNEL_LOG = (FALLEN_OFF_THE_BUS, GSP_TIMEOUT, GSP_ERROR)
 #: Seconds for which the exporter counts an Xid.
 WINDOW = 300
 
@@ -34,7 +35,7 @@ class AlertSimulation(FleetSimulation):
             self.xids[card.node].append((self.seconds, card, number))
             if number not in HARMLESS:
                 self.broken.add(card)
-            if number == 79:
+            if number == FALLEN_OFF_THE_BUS:
                 self.lost.add(card)
                 self.flagged.add(card.node)
         self.sync()
@@ -81,16 +82,16 @@ class AlertSimulation(FleetSimulation):
 
     def _alerts_of(self, card, known):
         is_scraped = self._is_scraped(card.node)
-        is_blank = any(number == 119 for _, _, number in self.xids[card.node])
+        is_blank = any(number == GSP_TIMEOUT for _, _, number in self.xids[card.node])
         for second, other, number in self.xids[card.node]:
             if other is not card or number in HARMLESS:
                 continue
-            needs = "reboot" if number == 79 else "reset"
+            needs = "reboot" if number == FALLEN_OFF_THE_BUS else "reset"
             alert = self._alert(card, f"Xid {number}", needs=needs, xid=str(number))
             is_kept = number in IN_KERNEL_LOG and alert.key in known
             if self.seconds < second + WINDOW and (is_scraped or is_kept):
                 yield alert
-            if number == 119 and is_scraped and self.seconds < second + 3600:
+            if number == GSP_TIMEOUT and is_scraped and self.seconds < second + 3600:
                 yield self._alert(card, "Xid 119", needs="reboot", xid="119")
         if not is_scraped or is_blank or card in self.lost or not card.published:
             yield Alert("NvidiaGpuUnmonitored", {"UUID": card.uuid}, "", False, self.now())

@@ -15,6 +15,7 @@ from dra_operator.process.resources import CLAIMS
 from dra_testing.repair.card_simulation import DRIVER
 from dra_testing.repair.nvidia_simulation import OWNER, NvidiaSimulation
 from dra_testing.repair.repair_simulation import copied, workload
+from dra_testing.repair.xids import FALLEN_OFF_THE_BUS
 
 CLIENTS = ("exporter", "agent", "plugin")
 NEEDS_REBOOT, NEEDS_REPLACEMENT = 75, 76
@@ -109,7 +110,7 @@ class FleetSimulation(NvidiaSimulation):
     # -- hardware
 
     def report_xid(self, card, *numbers):
-        if 79 in numbers:
+        if FALLEN_OFF_THE_BUS in numbers:
             self.lost.add(card)
         super().report_xid(card, *numbers)
 

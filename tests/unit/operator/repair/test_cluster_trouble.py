@@ -9,6 +9,7 @@ from dra_core.repair.repair_pods import role_of
 from dra_core.wire.metadata import created_at
 from dra_testing.repair.card_simulation import CardSimulation
 from dra_testing.repair.fleet_simulation import DAY, HOUR, FleetSimulation
+from dra_testing.repair.xids import DOUBLE_BIT_ECC_ERROR, GSP_TIMEOUT, NVLINK_NETIR_ERROR
 
 pytestmark = pytest.mark.slow
 
@@ -16,7 +17,7 @@ pytestmark = pytest.mark.slow
 def failed(cards=2, **spec):
     cluster = FleetSimulation(cards, **{"attempts": 1} | spec)
     cluster.reset_seconds = cluster.test_seconds = 6
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     return cluster
 
 
@@ -54,7 +55,7 @@ def test_a_wrong_image_drains_no_fleet_backs_off_and_alerts_after_a_day():
     cluster.has_registry = False
     for card in cluster.cards:
         cluster.schedule(card)
-        cluster.report_xid(card, 48)
+        cluster.report_xid(card, DOUBLE_BIT_ECC_ERROR)
     cluster.wait(4 * HOUR)
     assert (len(cluster.evictions), cluster.stopped) == (2, [])
     tries = [created_at(pod) for pod in created(cluster, "gate") if pod["spec"]["nodeName"] == "a"]
@@ -94,7 +95,7 @@ def test_a_workload_that_does_not_end_asks_for_no_reboot_and_only_delays_the_rep
     cluster = FleetSimulation()
     cluster.schedule(cluster.cards[0])
     cluster.pod_metadata = {"deletionTimestamp": cluster.now().isoformat()}
-    cluster.report_xid(cluster.cards[0], 119)
+    cluster.report_xid(cluster.cards[0], GSP_TIMEOUT)
     cluster.wait(3 * HOUR)
     assert (cluster.outcomes(), cluster.conditions) == (["Failed DrainBlocked"], {})
     cluster.pods_on.clear()
@@ -168,7 +169,7 @@ def test_retries_stop_the_clients_of_a_node_three_times_a_day():
         cluster.jobs[name]["metadata"]["deletionTimestamp"] = "now"
 
     cluster = failed(maxUnavailable=2)
-    cluster.report_xid(cluster.cards[1], 48)
+    cluster.report_xid(cluster.cards[1], DOUBLE_BIT_ECC_ERROR)
     cluster.wait(4 * HOUR, evicted)
     assert [name for name, _ in cluster.stopped].count("plugin") == 2 + 3
     cluster.restart()
@@ -183,7 +184,7 @@ def test_a_retry_needs_room_under_max_unavailable():
     cluster.delete_pods_on("a")
     cluster.schedule(cluster.cards[1])
     cluster.budget_open = False
-    cluster.report_xid(cluster.cards[1], 48)
+    cluster.report_xid(cluster.cards[1], DOUBLE_BIT_ECC_ERROR)
     cluster.wait(HOUR)
     assert cluster.outcomes() == ["Failed TestFailed", "Draining"]
     cluster.budget_open = True
@@ -253,7 +254,7 @@ def test_the_brake_names_the_budget_that_holds_it_and_the_ways_out():
     cluster.schedule(cluster.cards[0])
     cluster.budget_open = False
     for card in cluster.cards:
-        cluster.report_xid(card, 48)
+        cluster.report_xid(card, DOUBLE_BIT_ECC_ERROR)
     cluster.run(15)
     assert cluster.status["phase"] == "Braking"
     for text in (": budget", "unhealthyPodEvictionPolicy", "drain.deadline"):
@@ -263,7 +264,7 @@ def test_the_brake_names_the_budget_that_holds_it_and_the_ways_out():
 def test_two_cards_whose_faults_were_overwritten_are_both_free_after_their_repairs():
     cluster = FleetSimulation(maxUnavailable=2)
     for card in cluster.cards:
-        cluster.report_xid(card, 119, 149)
+        cluster.report_xid(card, GSP_TIMEOUT, NVLINK_NETIR_ERROR)
     cluster.run_until_outcomes("Returned", "Returned")
     assert not cluster.drains
 
@@ -289,7 +290,7 @@ def test_an_unregistered_driver_is_no_fault_and_invites_no_policy():
 
 def test_overrun_of_test_that_cannot_be_killed_is_the_cards_result():
     cluster = FleetSimulation(attempts=1)
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.until(lambda: cluster.tested)
     run = cluster._run_pod
     cluster._run_pod = lambda name, *rest: None if name in cluster.tested else run(name, *rest)
@@ -299,7 +300,7 @@ def test_overrun_of_test_that_cannot_be_killed_is_the_cards_result():
 
 def test_an_evicted_reset_that_ends_with_0_uses_up_no_attempt():
     cluster = FleetSimulation(attempts=1)
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.until(lambda: cluster.resets)
     pod = cluster.live("repair")[0]
     cluster._end(pod["metadata"]["name"], "Succeeded")
@@ -311,14 +312,14 @@ def test_an_evicted_reset_that_ends_with_0_uses_up_no_attempt():
 def test_missing_driver_pod_for_two_days_alerts():
     cluster = FleetSimulation()
     del cluster.clients["node", "plugin"], cluster._changed["node", "plugin"]
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.wait(2 * DAY)
     assert cluster.metric("repair_trouble_seconds") > DAY
 
 
 def test_boots_under_a_test_that_never_started_condemn_no_card():
     cluster = FleetSimulation()
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.until(lambda: cluster.live("test"))
     start = cluster._start
     cluster._start = lambda *_: None
@@ -337,7 +338,7 @@ def test_boots_under_a_test_that_never_started_condemn_no_card():
 
 def test_late_result_of_a_reset_whose_pod_is_then_deleted_counts():
     cluster = FleetSimulation()
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.until(lambda: cluster.resets)
     cluster.down.add("node")
     cluster.until(lambda: cluster.skip(100) or cluster.repair()["phase"] == "Failed")

@@ -7,6 +7,7 @@ from dra_core.repair.repair_waits import next_step
 from dra_core.wire.pods import condition_of
 from dra_operator.repair.observed import Answers, NotRead
 from dra_testing.repair.fleet_simulation import HOUR, FleetSimulation
+from dra_testing.repair.xids import DOUBLE_BIT_ECC_ERROR, FALLEN_OFF_THE_BUS
 
 
 def waiting_for(what):
@@ -14,7 +15,8 @@ def waiting_for(what):
     cluster.has_registry = what != "retry"
     if what == "vendor":
         cluster.dead.add(cluster.cards[0])
-    cluster.report_xid(cluster.cards[0], 79 if what in ("reboot", "person") else 48)
+    xid = FALLEN_OFF_THE_BUS if what in ("reboot", "person") else DOUBLE_BIT_ECC_ERROR
+    cluster.report_xid(cluster.cards[0], xid)
     for _ in range(40):
         if not cluster.status["failed"]:
             cluster.wait(20)

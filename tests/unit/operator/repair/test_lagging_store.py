@@ -8,6 +8,7 @@ from dra_core.errors import ApiForbidden, ApiNotFound, ApiUnavailable
 from dra_operator.process.resources import MAINTENANCES, POLICIES, SLICES
 from dra_testing.repair.fleet_simulation import FleetSimulation
 from dra_testing.repair.repair_simulation import copied
+from dra_testing.repair.xids import DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP
 
 pytestmark = pytest.mark.slow
 
@@ -16,7 +17,7 @@ def blocked_by_budget(**spec):
     cluster = FleetSimulation(**spec)
     cluster.schedule(cluster.cards[0])
     cluster.budget_open = False
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.run(10)
     return cluster
 
@@ -48,7 +49,7 @@ def test_a_dry_run_stops_a_drain_before_the_store_knows_of_it():
 def test_a_maintenance_that_the_store_lacks_is_not_taken_for_deleted(limit):
     cluster = FleetSimulation(maxUnavailable=limit)
     cluster.lagging.add(MAINTENANCES)
-    cluster.report_xid(cluster.cards[0], 48, 45)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     cluster.run(30)
     assert (len(cluster.created), len(cluster.status["latched"])) == (1, 1)
     cluster.expire_watch(MAINTENANCES)
@@ -58,7 +59,7 @@ def test_a_maintenance_that_the_store_lacks_is_not_taken_for_deleted(limit):
 
 def test_no_reset_starts_under_a_maintenance_that_the_store_lacks():
     cluster = FleetSimulation()
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.until(lambda: cluster.stopped)
     cluster.lagging.add(MAINTENANCES)
     cluster.admin_drain("firmware", cluster.cards[0])
@@ -69,10 +70,10 @@ def test_no_reset_starts_under_a_maintenance_that_the_store_lacks():
 
 def test_no_card_returns_while_the_store_lacks_its_newest_slice():
     cluster = FleetSimulation()
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.until(lambda: cluster.outcomes() == ["Returning"])
     cluster.lagging.add(SLICES)
-    cluster.report_xid(cluster.cards[0], 48, 45)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     cluster.run(20)
     assert cluster.tainted_devices() == {"gpu-0"}
     cluster.lagging.clear()
@@ -88,7 +89,7 @@ def test_the_late_events_of_a_deleted_policy_do_not_stop_its_namesake():
     for kind in ("MODIFIED", "DELETED"):
         cluster.run(2)
         cluster.store.handle(POLICIES, kind, old)
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.run_until_outcomes("Returned")
 
 

@@ -5,6 +5,13 @@ import pytest
 from dra_testing.repair.card_simulation import XID
 from dra_testing.repair.fleet_simulation import HOUR, FleetSimulation
 from dra_testing.repair.repair_simulation import copied
+from dra_testing.repair.xids import (
+    DOUBLE_BIT_ECC_ERROR,
+    FALLEN_OFF_THE_BUS,
+    GSP_TIMEOUT,
+    NVLINK_ERROR,
+    PREEMPTIVE_CLEANUP,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -17,8 +24,8 @@ def test_the_neighbour_of_a_lost_card_is_drained_and_waits_for_the_boot(
     cluster = FleetSimulation(3, maxFailed=2, max_rebooting_nodes=max_nodes)
     lost, faulty, _ = cluster.cards
     pod = cluster.schedule(faulty)
-    cluster.report_xid(lost, 79)
-    cluster.report_xid(faulty, 74)
+    cluster.report_xid(lost, FALLEN_OFF_THE_BUS)
+    cluster.report_xid(faulty, NVLINK_ERROR)
     cluster.wait(3 * HOUR)
     assert cluster.outcomes() == ["Failed NeedsReboot", "Failed PauseFailed"]
     assert (cluster.stopped, cluster.evictions) == ([], [pod])
@@ -34,7 +41,10 @@ def test_the_neighbour_of_a_lost_card_is_drained_and_waits_for_the_boot(
 @pytest.mark.parametrize("kept", ["repairs", "latched", "only its taint"])
 def test_the_lost_card_of_another_policy_counts_too(kept, pause):
     cluster = FleetSimulation(pauseClients=pause)
-    cluster.report_xid(cluster.cards[0], *(79, 45) if kept in ("repairs", "latched") else (79,))
+    xids = [FALLEN_OFF_THE_BUS]
+    if kept in ("repairs", "latched"):
+        xids.append(PREEMPTIVE_CLEANUP)
+    cluster.report_xid(cluster.cards[0], *xids)
     cluster.run_until_outcomes("Failed NeedsReboot")
     other = copied(cluster.policy)
     cluster.other_policies.append(other | {"status": {kept: other["status"].get(kept)}})
@@ -43,7 +53,7 @@ def test_the_lost_card_of_another_policy_counts_too(kept, pause):
     cluster.drains.clear()
     cluster.change(when={"taints": [{"key": XID, "values": ["74"]}], "for": "0s"})
     cluster.restart()
-    cluster.report_xid(cluster.cards[1], 74)
+    cluster.report_xid(cluster.cards[1], NVLINK_ERROR)
     cluster.wait(HOUR)
     assert (cluster.stopped, cluster.resets) == ([], [])
     assert "not stopped before node node reboots for gpu-0" in cluster.repair()["message"]
@@ -51,20 +61,20 @@ def test_the_lost_card_of_another_policy_counts_too(kept, pause):
 
 def test_a_lost_card_that_may_ask_for_no_reboot_keeps_the_driver_too():
     cluster = FleetSimulation()
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.run_until_outcomes("Returned")
-    cluster.report_xid(cluster.cards[0], 79, 45)
+    cluster.report_xid(cluster.cards[0], FALLEN_OFF_THE_BUS, PREEMPTIVE_CLEANUP)
     cluster.run(2)
-    cluster.report_xid(cluster.cards[1], 48)
+    cluster.report_xid(cluster.cards[1], DOUBLE_BIT_ECC_ERROR)
     cluster.run_until_outcomes("Returned", "Failed Relapse", "Failed PauseFailed")
     assert len(cluster.stopped) == 3
 
 
 def test_a_card_that_is_lost_in_mid_pause_saves_the_driver():
     cluster = FleetSimulation()
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.until(lambda: cluster.stopped)
-    cluster.report_xid(cluster.cards[1], 79)
+    cluster.report_xid(cluster.cards[1], FALLEN_OFF_THE_BUS)
     cluster.run_until_outcomes("Failed PauseFailed", "Failed NeedsReboot")
     assert "plugin" not in [name for name, _ in cluster.stopped]
 
@@ -74,7 +84,7 @@ def test_a_reset_that_hangs_or_loses_its_card_asks_for_a_reboot(ground):
     cluster = FleetSimulation(maxUnavailable=2)
     getattr(cluster, ground).add(cluster.cards[0])
     for card in cluster.cards:
-        cluster.report_xid(card, 119)
+        cluster.report_xid(card, GSP_TIMEOUT)
     cluster.wait(600)
     assert cluster.outcomes() == ["Failed NeedsReboot", "Failed PauseFailed"]
     assert cluster.nodes_needing_reboot() == ["node"]
@@ -86,7 +96,7 @@ def test_a_reset_that_hangs_or_loses_its_card_asks_for_a_reboot(ground):
 def test_a_dry_run_asks_for_no_reboot_of_a_reset_that_hangs():
     cluster = FleetSimulation()
     cluster.hanging.add(cluster.cards[0])
-    cluster.report_xid(cluster.cards[0], 119)
+    cluster.report_xid(cluster.cards[0], GSP_TIMEOUT)
     cluster.until(lambda: cluster.resets)
     cluster.change(dryRun=True)
     cluster.wait(HOUR)
@@ -96,7 +106,7 @@ def test_a_dry_run_asks_for_no_reboot_of_a_reset_that_hangs():
 def test_a_lost_card_whose_slices_go_before_its_repair_asks_for_the_reboot():
     cluster = FleetSimulation(maxUnavailable=0)
     cluster.schedule(cluster.cards[1])
-    cluster.report_xid(cluster.cards[0], 79)
+    cluster.report_xid(cluster.cards[0], FALLEN_OFF_THE_BUS)
     cluster.run(9)
     cluster._wiped.add("node")
     cluster.run(5)
@@ -112,7 +122,11 @@ def test_a_lost_card_whose_slices_go_before_its_repair_asks_for_the_reboot():
 
 
 @pytest.mark.parametrize(
-    ("xids", "outcome"), [((79,), "Refused"), ((79, 45), "Failed NeedsReboot")]
+    ("xids", "outcome"),
+    [
+        ((FALLEN_OFF_THE_BUS,), "Refused"),
+        ((FALLEN_OFF_THE_BUS, PREEMPTIVE_CLEANUP), "Failed NeedsReboot"),
+    ],
 )
 def test_a_test_by_hand_leaves_the_request_and_the_driver_alone(xids, outcome):
     cluster = FleetSimulation()
@@ -133,7 +147,7 @@ def test_a_test_by_hand_leaves_the_request_and_the_driver_alone(xids, outcome):
 
 def test_a_node_without_slices_after_its_reboot_needs_no_second_one():
     cluster = FleetSimulation()
-    cluster.report_xid(cluster.cards[0], 79)
+    cluster.report_xid(cluster.cards[0], FALLEN_OFF_THE_BUS)
     cluster.until(cluster.nodes_needing_reboot)
     cluster.crashing.add(("node", "plugin"))
     cluster.boot("node")
@@ -190,11 +204,11 @@ def test_neighbour_does_not_keep_the_lost_card_from_asking(max_failed):
     cluster = FleetSimulation(2, nodes=("a", "b"), maxUnavailable=1, maxFailed=max_failed)
     if max_failed:
         cluster.dead.add(cluster.cards[2])
-        cluster.report_xid(cluster.cards[2], 48)
+        cluster.report_xid(cluster.cards[2], DOUBLE_BIT_ECC_ERROR)
         cluster.wait(100)
-    cluster.report_xid(cluster.cards[0], 74)
+    cluster.report_xid(cluster.cards[0], NVLINK_ERROR)
     cluster.run(1)
-    cluster.report_xid(cluster.cards[1], 79)
+    cluster.report_xid(cluster.cards[1], FALLEN_OFF_THE_BUS)
     cluster.wait(HOUR)
     assert cluster.nodes_needing_reboot() == ["a"]
     cluster.boot("a")
@@ -206,7 +220,7 @@ def test_neighbour_does_not_keep_the_lost_card_from_asking(max_failed):
 
 def test_gpu_lost_neighbour_is_reset_if_its_test_fails():
     cluster = with_gpu_lost()
-    cluster.report_xid(cluster.cards[1], 74)
+    cluster.report_xid(cluster.cards[1], NVLINK_ERROR)
     gpu_lost(cluster, cluster.cards[0])
     cluster.boot("node")
     cluster.broken.add(cluster.cards[1])
@@ -228,7 +242,7 @@ def test_gpu_lost_condemns_no_sound_card(times, gap):
 def test_card_lost_in_reset_asks_though_its_node_was_cut_off():
     cluster = FleetSimulation()
     cluster.lost_by_reset.add(cluster.cards[0])
-    cluster.report_xid(cluster.cards[0], 119)
+    cluster.report_xid(cluster.cards[0], GSP_TIMEOUT)
     cluster.until(lambda: cluster.resets)
     cluster.down.add("node")
     cluster.wait(HOUR)
@@ -241,7 +255,7 @@ def test_card_lost_in_reset_asks_though_its_node_was_cut_off():
 @pytest.mark.parametrize("pause", [True, False])
 def test_late_exit_code_from_before_the_boot_asks_for_none(absent, pause):
     cluster = FleetSimulation(pauseClients=pause)
-    cluster.report_xid(cluster.cards[0], 119)
+    cluster.report_xid(cluster.cards[0], GSP_TIMEOUT)
     cluster.until(lambda: cluster.resets)
     name = cluster.live("repair")[0]["metadata"]["name"]
     cluster.is_operator_up = absent != "operator"
@@ -277,15 +291,15 @@ def test_a_restore_does_not_forget_that_a_failed_card_is_lost():
     cluster = FleetSimulation(3, maxFailed=2)
     dead, faulty, _ = cluster.cards
     cluster.dead.add(dead)
-    cluster.report_xid(dead, 48)
+    cluster.report_xid(dead, DOUBLE_BIT_ECC_ERROR)
     cluster.run_until_outcomes("Failed NeedsReplacement")
     cluster.run(30)
     cluster.stopped.clear()
-    for xid in (79, 45):
+    for xid in (FALLEN_OFF_THE_BUS, PREEMPTIVE_CLEANUP):
         cluster.report_xid(dead, xid)
         cluster.run(5)
     cluster.restore()
-    cluster.report_xid(faulty, 48)
+    cluster.report_xid(faulty, DOUBLE_BIT_ECC_ERROR)
     cluster.run_until_outcomes("Failed NeedsReplacement", "Failed PauseFailed")
     assert cluster.stopped == []
     cluster.boot("node")
@@ -299,7 +313,7 @@ def test_a_restore_does_not_forget_that_a_failed_card_is_lost():
 def test_a_braking_policy_says_what_waits_and_what_counts(max_failed, waiting, set_aside):
     cluster = FleetSimulation(1, nodes=tuple("abcdefghij"), maxUnavailable=1, maxFailed=max_failed)
     for card in cluster.cards[:5]:
-        cluster.report_xid(card, 79)
+        cluster.report_xid(card, FALLEN_OFF_THE_BUS)
     cluster.until(lambda: cluster.status["failed"] == max_failed + 1)
     assert cluster.status["message"] == (
         f"maxUnavailable keeps {waiting} from starting: it allows 1 card out of service, and "

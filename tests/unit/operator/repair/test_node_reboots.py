@@ -7,10 +7,11 @@ from dra_core.repair.repair_policy import Policy
 from dra_core.repair.repair_states import Remedy
 from dra_testing.repair.alert_simulation import AlertSimulation
 from dra_testing.repair.fleet_simulation import DAY, HOUR, FleetSimulation
+from dra_testing.repair.xids import DOUBLE_BIT_ECC_ERROR, FALLEN_OFF_THE_BUS, GSP_ERROR, GSP_TIMEOUT
 
 
 def lose(cluster, card):
-    cluster.report_xid(card, 79)
+    cluster.report_xid(card, FALLEN_OFF_THE_BUS)
     cluster.wait(60)
 
 
@@ -61,7 +62,7 @@ def test_a_card_that_is_lost_again_in_its_test_takes_no_neighbour_to_the_vendor(
     lose(cluster, cluster.cards[0])
     cluster.boot("node")
     cluster.until(lambda: cluster.tested)
-    cluster.report_xid(cluster.cards[0], 79)
+    cluster.report_xid(cluster.cards[0], FALLEN_OFF_THE_BUS)
     cluster.wait(2 * HOUR)
     assert list(cluster.awaited().values()) == ["vendor", "person", "person"]
     assert len(cluster.reboot_requests) == 1
@@ -73,7 +74,7 @@ def test_a_node_that_waits_for_its_reboot_stops_no_other_repair(max_nodes):
     cluster = AlertSimulation(nodes=("a", "b"), max_rebooting_nodes=max_nodes)
     lose(cluster, cluster.cards[0])
     assert list(cluster.awaited().values()) == ["reboot" if max_nodes else "person"] * 3
-    cluster.report_xid(cluster.cards[3], 48)
+    cluster.report_xid(cluster.cards[3], DOUBLE_BIT_ECC_ERROR)
     cluster.wait(600)
     assert (cluster.resets, cluster.outcomes()[-1]) == ([cluster.cards[3]], "Returned")
 
@@ -94,7 +95,7 @@ def test_shares_count_cards_and_only_one_node_exceeds_them(gap):
     """Of 20 cards, the shares allow 2 and 4."""
     cluster = AlertSimulation(4, nodes=tuple("abcde"), maxUnavailable="10%", maxFailed="20%")
     for card in cluster.cards[::4]:
-        cluster.report_xid(card, 79)
+        cluster.report_xid(card, FALLEN_OFF_THE_BUS)
         cluster.wait(gap)
     cluster.wait(120)
     assert sorted(item["node"] for item in cluster.status["repairs"]) == list("aaaabbbbc")
@@ -106,7 +107,7 @@ def test_shares_count_cards_and_only_one_node_exceeds_them(gap):
 def test_nodes_whose_flags_come_late_do_not_all_exceed_a_share():
     cluster = AlertSimulation(4, nodes=tuple("abcde"), maxUnavailable="15%", maxFailed=0)
     for card in cluster.cards[:12:4]:
-        cluster.report_xid(card, 79)
+        cluster.report_xid(card, FALLEN_OFF_THE_BUS)
     cluster.flagged.clear()
     cluster.wait(60)
     cluster.flagged |= set("abc")
@@ -132,7 +133,7 @@ def test_a_dry_run_names_all_cards_that_would_be_drained_at_once(limit):
 def test_a_card_that_only_shared_the_flag_of_an_earlier_boot_keeps_its_pod(brake):
     cluster = AlertSimulation(4, **brake)
     lost, faulty, *sound = cluster.cards
-    cluster.report_xid(faulty, 48)
+    cluster.report_xid(faulty, DOUBLE_BIT_ECC_ERROR)
     cluster.wait(30)
     lose(cluster, lost)
     boot(cluster, HOUR)
@@ -154,7 +155,7 @@ def test_with_no_room_at_all_only_an_open_request_for_a_reboot_stands(is_open):
     cluster = AlertSimulation()
     cluster.schedule(cluster.cards[0])
     cluster.budget_open = is_open
-    cluster.report_xid(cluster.cards[0], 79)
+    cluster.report_xid(cluster.cards[0], FALLEN_OFF_THE_BUS)
     cluster.wait(60)
     cluster.change(maxUnavailable=0)
     cluster.budget_open = True
@@ -175,7 +176,7 @@ def test_a_card_that_had_failed_its_test_gets_one_after_a_boot():
     def tests():
         return list(cluster.tested.values()).count(card)
 
-    cluster.report_xid(card, 48)
+    cluster.report_xid(card, DOUBLE_BIT_ECC_ERROR)
     cluster.wait(HOUR, job)
     assert cluster.outcomes() == ["Failed TestFailed"]
     # Also if a lost neighbour has given it another reason meanwhile.
@@ -193,7 +194,7 @@ def test_a_card_that_had_failed_its_test_gets_one_after_a_boot():
 def test_one_node_is_no_mass_fault_and_most_nodes_are(nodes, phase):
     cluster = AlertSimulation(nodes=tuple(nodes), massFaultShare="50%")
     for card in cluster.cards[::3]:
-        cluster.report_xid(card, 79)
+        cluster.report_xid(card, FALLEN_OFF_THE_BUS)
     cluster.wait(60)
     assert cluster.status["phase"] == phase
     assert cluster.nodes_needing_reboot() == ([] if phase == "Held" else ["a"])
@@ -230,16 +231,16 @@ def test_a_repair_that_waits_beside_a_condemned_lost_card_asks_for_one_reboot():
     cluster = FleetSimulation(maxFailed=2)
     dead, faulty = cluster.cards
     cluster.dead.add(dead)
-    cluster.report_xid(dead, 48)
+    cluster.report_xid(dead, DOUBLE_BIT_ECC_ERROR)
     cluster.wait(120)
     lose(cluster, dead)
     assert not cluster.nodes_needing_reboot()
-    cluster.report_xid(faulty, 48)
+    cluster.report_xid(faulty, DOUBLE_BIT_ECC_ERROR)
     cluster.until(cluster.nodes_needing_reboot)
     cluster.boot("node")
     cluster.broken.add(faulty)
     cluster.until(lambda: cluster.live("test"))
-    cluster.report_xid(dead, 79)
+    cluster.report_xid(dead, FALLEN_OFF_THE_BUS)
     cluster.wait(HOUR)
     assert len(cluster.reboot_requests) == 1
     assert cluster.metric("repairs_failed", waits_for="person") == 1
@@ -252,7 +253,7 @@ def test_a_repair_that_waits_beside_a_condemned_lost_card_asks_for_one_reboot():
 def test_a_client_that_cannot_be_killed_asks_for_a_reboot(client, pause):
     cluster = FleetSimulation(pauseClients=pause)
     cluster.unkillable.add(("node", client))
-    cluster.report_xid(cluster.cards[0], 119)
+    cluster.report_xid(cluster.cards[0], GSP_TIMEOUT)
     cluster.wait(HOUR, job=lambda _: "Succeeded")
     assert (cluster.outcomes(), cluster.nodes_needing_reboot()) == (
         ["Failed NeedsReboot"],
@@ -266,7 +267,7 @@ def test_a_client_that_cannot_be_killed_asks_for_a_reboot(client, pause):
 def test_a_client_that_only_a_finalizer_keeps_asks_for_none():
     cluster = FleetSimulation()
     cluster.stop_seconds = DAY
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.wait(HOUR)
     assert not cluster.conditions
 
@@ -311,7 +312,7 @@ def test_a_test_that_keeps_failing_after_the_boot_calls_a_person():
 @pytest.mark.slow
 def test_a_failed_test_alone_calls_a_person():
     cluster = AlertSimulation()
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.wait(HOUR, job=lambda name: "Failed" if name in cluster.tested else cluster.works(name))
     assert cluster.outcomes() == ["Failed TestFailed"]
     assert list(cluster.awaited().values()) == ["person"]
@@ -320,7 +321,7 @@ def test_a_failed_test_alone_calls_a_person():
 @pytest.mark.slow
 def test_an_xid_that_is_read_again_after_the_pause_is_the_same_fault():
     cluster = AlertSimulation()
-    cluster.report_xid(cluster.cards[0], 120)
+    cluster.report_xid(cluster.cards[0], GSP_ERROR)
     cluster.wait(HOUR)
     assert (cluster.outcomes(), len(cluster.resets)) == (["Returned"], 1)
 
@@ -331,7 +332,7 @@ def test_a_card_without_metrics_only_keeps_the_driver_from_being_stopped():
     silent, faulty, _ = cluster.cards
     cluster.schedule(silent)
     cluster.lost.add(silent)
-    cluster.report_xid(faulty, 48)
+    cluster.report_xid(faulty, DOUBLE_BIT_ECC_ERROR)
     cluster.wait(HOUR)
     assert (cluster.stopped, cluster.evictions, cluster.conditions) == ([], [], {})
     assert cluster.awaited() == {faulty: "person"}

@@ -5,6 +5,7 @@ import pytest
 from dra_testing.programs.metric_values import values
 from dra_testing.repair.card_simulation import DRIVER
 from dra_testing.repair.fleet_simulation import FleetSimulation
+from dra_testing.repair.xids import DOUBLE_BIT_ECC_ERROR
 
 ONE_REPAIR = {f"repairs_open/{DRIVER}/a": 1}
 
@@ -17,7 +18,7 @@ def open_repairs(cluster):
 
 def failed_card(**spec):
     cluster = FleetSimulation(1, nodes=("a", "b"), **spec)
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.run(3)
     return cluster
 

@@ -4,6 +4,7 @@ import pytest
 
 from dra_core.errors import ApiForbidden
 from dra_testing.repair.fleet_simulation import DAY, HOUR, FleetSimulation
+from dra_testing.repair.xids import FALLEN_OFF_THE_BUS, PREEMPTIVE_CLEANUP
 
 pytestmark = pytest.mark.slow
 
@@ -11,7 +12,7 @@ pytestmark = pytest.mark.slow
 def with_lost_cards(nodes):
     cluster = FleetSimulation(1, nodes=tuple(nodes), maxFailed=10)
     for card in cluster.cards:
-        cluster.report_xid(card, 79, 45)
+        cluster.report_xid(card, FALLEN_OFF_THE_BUS, PREEMPTIVE_CLEANUP)
         cluster.run(10)
     return cluster
 
@@ -83,6 +84,6 @@ def test_a_node_that_cannot_be_written_blocks_no_other():
 
     cluster.set_node_condition = refuse_a
     for card in cluster.cards:
-        cluster.report_xid(card, 79)
+        cluster.report_xid(card, FALLEN_OFF_THE_BUS)
     cluster.run(20)
     assert cluster.nodes_needing_reboot() == ["b"]

@@ -10,8 +10,22 @@ from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES,
 from dra_testing.plugins.soak import FACTOR
 from dra_testing.repair.alert_simulation import AlertSimulation
 from dra_testing.repair.fleet_simulation import CLIENTS, DAY, HOUR, FleetSimulation
+from dra_testing.repair.xids import (
+    DOUBLE_BIT_ECC_ERROR,
+    FALLEN_OFF_THE_BUS,
+    GSP_ERROR,
+    GSP_TIMEOUT,
+    PREEMPTIVE_CLEANUP,
+)
 
 pytestmark = pytest.mark.slow
+
+XID_SEQUENCES = [
+    (DOUBLE_BIT_ECC_ERROR,),
+    (DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP),
+    (FALLEN_OFF_THE_BUS,),
+]
+MOSTLY_LOST_CARDS = [DOUBLE_BIT_ECC_ERROR, *[FALLEN_OFF_THE_BUS] * 3, GSP_TIMEOUT, GSP_ERROR]
 
 
 def seeded(number):
@@ -63,7 +77,7 @@ def happen(cluster, rng):  # noqa: C901 - one case for each thing that can happe
         case 0 | 1 | 2 | 3 if has_driver:
             rng.choice([cluster.dead, cluster.wedged, set(), set()]).add(card)
             cluster.faults.clear()
-            cluster.report_xid(card, *rng.choice([(48,), (48, 45), (79,)]))
+            cluster.report_xid(card, *rng.choice(XID_SEQUENCES))
             cluster.run(3)  # a cordon or a maintenance has the fault before the status can be lost
         case 4 | 5 if has_driver and card not in cluster.broken:
             cluster.schedule(card)
@@ -122,7 +136,9 @@ def test_once_the_trouble_has_ended_each_curable_card_returns_without_a_person(n
                 set(),
             )
             rng.choice(kinds).add(card)
-            cluster.report_xid(card, rng.choice([48, 48, 79]))
+            cluster.report_xid(
+                card, rng.choice([DOUBLE_BIT_ECC_ERROR, DOUBLE_BIT_ECC_ERROR, FALLEN_OFF_THE_BUS])
+            )
             cluster.run(2)
         cluster.run(rng.randrange(12))
         trouble(cluster, rng)
@@ -150,7 +166,7 @@ def test_no_sound_card_waits_for_the_vendor(number):
         cluster.cuda_seconds = rng.choice([0, 0, 90, HOUR])
         card = rng.choice(faulty)
         if rng.random() < 0.5 and cluster.is_monitored(card.node):
-            cluster.report_xid(card, rng.choice([48, 79, 79, 79, 119, 120]))
+            cluster.report_xid(card, rng.choice(MOSTLY_LOST_CARDS))
         cluster.wait(rng.choice([5, 30, 400]))
         if rng.random() < 0.3:
             cluster.boot(card.node)
@@ -170,7 +186,9 @@ def test_no_more_cards_are_out_than_the_shares_and_one_node(number):
     cluster = AlertSimulation(4, nodes=tuple("abcde"), **shares)
     for _ in range(14):
         card = rng.choice(cluster.cards)
-        cluster.report_xid(card, rng.choice([48, 79, 79]))
+        cluster.report_xid(
+            card, rng.choice([DOUBLE_BIT_ECC_ERROR, FALLEN_OFF_THE_BUS, FALLEN_OFF_THE_BUS])
+        )
         if rng.random() < 0.4:
             cluster.flagged.discard(card.node)
         if rng.random() < 0.3:

@@ -6,13 +6,14 @@ from dra_core.errors import InvalidField
 from dra_core.repair.repair_policy import Spec
 from dra_operator.repair.prometheus import Alert
 from dra_testing.repair.fleet_simulation import CLIENTS, FleetSimulation
+from dra_testing.repair.xids import DOUBLE_BIT_ECC_ERROR
 
 BLIND = "NvidiaGpuUnmonitored"
 
 
 def failed(cards=2, **spec):
     cluster = FleetSimulation(cards, **spec)
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     return cluster
 
 
@@ -31,7 +32,7 @@ def test_the_clients_leave_once_the_card_is_empty_and_the_driver_is_the_last():
     cluster = FleetSimulation()
     user, neighbour = map(cluster.schedule, cluster.cards)
     cluster.budget_open = False
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.run(20)
     assert not cluster.jobs
     cluster.budget_open = True
@@ -96,9 +97,9 @@ def test_a_reset_that_hangs_keeps_the_clients_off_and_raises_the_alert():
 def test_a_node_has_one_pause_at_a_time_and_the_other_fault_is_not_lost():
     when = {"taints": [{"key": "gpu.nvidia.com/xid", "effects": ["NoSchedule"]}], "for": "0s"}
     cluster = failed(3, maxUnavailable=2, when=when)
-    cluster.report_xid(cluster.cards[1], 48)
+    cluster.report_xid(cluster.cards[1], DOUBLE_BIT_ECC_ERROR)
     cluster.until(lambda: cluster.stopped)
-    cluster.report_xid(cluster.cards[2], 48)
+    cluster.report_xid(cluster.cards[2], DOUBLE_BIT_ECC_ERROR)
     cluster.run_until_outcomes("Returned", "Returned", "Returned")
     assert (cluster.broken, cluster.drains) == (set(), {})
 
@@ -133,7 +134,7 @@ def test_no_pause_begins_if_the_claim_of_a_client_could_not_be_allocated_again()
     cluster.change()
     cluster.run(1)
     assert "no pause could begin on node node: the client nvidia/exp" in cluster.status["message"]
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.run(30)
     assert "its claim does not tolerate the taint" in cluster.repair()["message"]
     assert not cluster.stopped

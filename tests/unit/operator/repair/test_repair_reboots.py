@@ -5,6 +5,12 @@ import copy
 import pytest
 
 from dra_testing.repair.fleet_simulation import FleetSimulation
+from dra_testing.repair.xids import (
+    DOUBLE_BIT_ECC_ERROR,
+    FALLEN_OFF_THE_BUS,
+    PREEMPTIVE_CLEANUP,
+    ROW_REMAPPING_FAILURE,
+)
 
 
 @pytest.mark.parametrize("source", ["taint", "exit code"])
@@ -12,7 +18,7 @@ def test_a_fault_asks_for_one_reboot_and_the_card_is_tested_afterwards(source):
     cluster = FleetSimulation()
     card = cluster.cards[0]
     cluster.wedged.add(card)
-    cluster.report_xid(card, 79 if source == "taint" else 48)
+    cluster.report_xid(card, FALLEN_OFF_THE_BUS if source == "taint" else DOUBLE_BIT_ECC_ERROR)
     cluster.run_until_outcomes("Failed NeedsReboot")
     assert cluster.nodes_needing_reboot() == ["node"]
     assert card.uuid in cluster.conditions["node"]["message"]
@@ -30,10 +36,10 @@ def test_a_fault_asks_for_one_reboot_and_the_card_is_tested_afterwards(source):
 @pytest.mark.parametrize(("retest", "outcome"), [(True, "TestFailed"), (False, "Rebooted")])
 def test_a_fault_that_outlasts_its_reboot_asks_for_no_second_one(retest, outcome):
     cluster = FleetSimulation(retestAfterReboot=retest)
-    cluster.report_xid(cluster.cards[0], 79)
+    cluster.report_xid(cluster.cards[0], FALLEN_OFF_THE_BUS)
     cluster.run_until_outcomes("Failed NeedsReboot")
     cluster.reboot("node")
-    cluster.report_xid(cluster.cards[0], 79)
+    cluster.report_xid(cluster.cards[0], FALLEN_OFF_THE_BUS)
     cluster.run_until_outcomes(f"Failed {outcome}")
     cluster.restore()
     cluster.run(20)
@@ -42,11 +48,11 @@ def test_a_fault_that_outlasts_its_reboot_asks_for_no_second_one(retest, outcome
 
 def test_a_backup_from_the_test_after_a_reboot_asks_for_no_second_one():
     cluster = FleetSimulation()
-    cluster.report_xid(cluster.cards[0], 79)
+    cluster.report_xid(cluster.cards[0], FALLEN_OFF_THE_BUS)
     cluster.run_until_outcomes("Failed NeedsReboot")
     cluster.reboot("node")
     cluster.until(lambda: cluster.tested)
-    cluster.report_xid(cluster.cards[0], 79)
+    cluster.report_xid(cluster.cards[0], FALLEN_OFF_THE_BUS)
     cluster.restore()
     cluster.run(30)
     assert (cluster.nodes_needing_reboot(), len(cluster.reboot_requests)) == ([], 1)
@@ -56,7 +62,7 @@ def test_a_backup_from_the_test_after_a_reboot_asks_for_no_second_one():
 @pytest.mark.parametrize("seconds_after_restore", [0, 1, 5])
 def test_a_reboot_around_a_restore_is_not_asked_for_again(seconds_after_restore):
     cluster = FleetSimulation()
-    cluster.report_xid(cluster.cards[0], 79)
+    cluster.report_xid(cluster.cards[0], FALLEN_OFF_THE_BUS)
     cluster.run_until_outcomes("Failed NeedsReboot")
     cluster.run(5)
     cluster.restore()
@@ -68,7 +74,7 @@ def test_a_reboot_around_a_restore_is_not_asked_for_again(seconds_after_restore)
 
 def test_nodes_have_their_own_limit_across_policies():
     cluster = FleetSimulation(1, nodes=("a", "b"))
-    cluster.report_xid(cluster.cards[0], 79)
+    cluster.report_xid(cluster.cards[0], FALLEN_OFF_THE_BUS)
     cluster.run_until_outcomes("Failed NeedsReboot")
     other = copy.deepcopy(cluster.policy)
     other["status"]["repairs"][0] |= {"node": "b", "since": "2025-01-01T00:00:00Z"}
@@ -84,7 +90,7 @@ def test_nodes_have_their_own_limit_across_policies():
 @pytest.mark.parametrize("how", ["by hand", "dry run", "policy deleted"])
 def test_the_request_is_withdrawn(how):
     cluster = FleetSimulation()
-    cluster.report_xid(cluster.cards[0], 79, 45)
+    cluster.report_xid(cluster.cards[0], FALLEN_OFF_THE_BUS, PREEMPTIVE_CLEANUP)
     cluster.until(cluster.nodes_needing_reboot)
     if how == "by hand":
         cluster.drains.clear()
@@ -103,7 +109,7 @@ def test_the_request_is_withdrawn(how):
 def test_no_reboot_is_asked_for(options):
     cluster = FleetSimulation(1, nodes=("a", "b", "c"), **options)
     for card in cluster.cards:
-        cluster.report_xid(card, 79)
+        cluster.report_xid(card, FALLEN_OFF_THE_BUS)
     cluster.run(3)
     cluster.confirm(1)
     cluster.run(25)
@@ -121,9 +127,9 @@ def test_a_condemned_card_asks_for_no_reboot_and_no_boot_returns_it(reason):
     if reason == "NeedsReplacement":
         cluster.dead.add(card)
         before = []
-    cluster.report_xid(card, 64)
+    cluster.report_xid(card, ROW_REMAPPING_FAILURE)
     cluster.run_until_outcomes(*before or [f"Failed {reason}"])
-    cluster.report_xid(card, 79)
+    cluster.report_xid(card, FALLEN_OFF_THE_BUS)
     cluster.run_until_outcomes(*before, f"Failed {reason}")
     cluster.reboot("node")
     cluster.run(10)
@@ -136,7 +142,10 @@ def test_a_condemned_card_asks_for_no_reboot_and_no_boot_returns_it(reason):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("xid", "is_cured"), [(48, True), (48, False), (79, True)])
+@pytest.mark.parametrize(
+    ("xid", "is_cured"),
+    [(DOUBLE_BIT_ECC_ERROR, True), (DOUBLE_BIT_ECC_ERROR, False), (FALLEN_OFF_THE_BUS, True)],
+)
 def test_after_a_reboot_a_latched_card_is_tested_before_it_is_reset(xid, is_cured):
     cluster = FleetSimulation(maxUnavailable=0, attempts=1)
     card = cluster.cards[0]

@@ -8,6 +8,12 @@ from dra_core.errors import ApiForbidden
 from dra_core.repair import device_repair
 from dra_testing.repair.card_simulation import XID
 from dra_testing.repair.fleet_simulation import FleetSimulation
+from dra_testing.repair.xids import (
+    DOUBLE_BIT_ECC_ERROR,
+    FALLEN_OFF_THE_BUS,
+    PREEMPTIVE_CLEANUP,
+    ROW_REMAPPING_FAILURE,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -17,7 +23,7 @@ PHASES = ["Draining", "Repairing", "Restarting", "Testing", "Recovering", "Retur
 
 def in_phase(phase, **spec):
     cluster = FleetSimulation(**spec)
-    cluster.report_xid(cluster.cards[0], 48, 45)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     cluster.until(lambda: cluster.drains and cluster.outcomes() == [phase])
     return cluster
 
@@ -25,7 +31,7 @@ def in_phase(phase, **spec):
 def with_dead_card(cards=2, **spec):
     cluster = FleetSimulation(cards, **spec)
     cluster.dead.add(cluster.cards[0])
-    cluster.report_xid(cluster.cards[0], 64)
+    cluster.report_xid(cluster.cards[0], ROW_REMAPPING_FAILURE)
     cluster.run_until_outcomes("Failed NeedsReplacement")
     return cluster
 
@@ -45,7 +51,7 @@ def test_the_record_says_which_card_failed_which_jobs_it_hit_and_what_the_pods_s
         "ownerReferences": [{"kind": "Job", "name": "train", "controller": True}]
     }
     pod = cluster.schedule(card)
-    cluster.report_xid(card, 48)
+    cluster.report_xid(card, DOUBLE_BIT_ECC_ERROR)
     words = "x" * 2000 + "\n\x1b[31mGPU is lost\0\n"
     cluster.until(lambda: cluster.resets[1:], lambda _: (255, words))
     cluster.run_until_outcomes("Returned")
@@ -76,7 +82,7 @@ def test_the_record_says_which_card_failed_which_jobs_it_hit_and_what_the_pods_s
 def test_a_record_that_cannot_be_written_stops_no_repair():
     cluster = FleetSimulation()
     cluster.create_device_repair = Mock(side_effect=ApiForbidden("a webhook says no"))
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.run(5)
     assert "cannot be written: a webhook says no" in cluster.status["details"][0]
     cluster.until(lambda: cluster.ends() == {0: "Returned"})
@@ -85,9 +91,9 @@ def test_a_record_that_cannot_be_written_stops_no_repair():
 def test_old_records_go_but_none_of_a_card_that_is_out():
     cluster = FleetSimulation(relapseWindow="0s")
     for count, card in enumerate(cluster.cards, 1):
-        cluster.report_xid(card, 48)
+        cluster.report_xid(card, DOUBLE_BIT_ECC_ERROR)
         cluster.run_until_outcomes(*["Returned"] * count)
-    cluster.report_xid(cluster.cards[0], 79)
+    cluster.report_xid(cluster.cards[0], FALLEN_OFF_THE_BUS)
     cluster.run_until_outcomes("Returned", "Returned", "Failed NeedsReboot")
     for days, left in ((89, [0, 1, 0]), (2, [0, 0])):
         cluster.seconds += days * DAY
@@ -111,7 +117,7 @@ def test_a_repair_that_begins_does_not_read_the_whole_history():
     cluster = FleetSimulation()
     cluster.run(2)
     cluster.device_repairs = Mock(wraps=cluster.device_repairs)
-    cluster.report_xid(cluster.cards[0], 79)
+    cluster.report_xid(cluster.cards[0], FALLEN_OFF_THE_BUS)
     cluster.run_until_outcomes("Failed NeedsReboot")
     cluster.skip(80)
     selectors = {call.args[0] for call in cluster.device_repairs.call_args_list}
@@ -125,7 +131,7 @@ def test_a_repair_that_begins_does_not_read_the_whole_history():
 @pytest.mark.parametrize(("allowed", "is_repaired"), [(None, False), (1, True), ("5%", True)])
 def test_a_dead_card_stops_no_other_repair_within_max_failed(allowed, is_repaired):
     cluster = with_dead_card(maxUnavailable=1, maxFailed=allowed)
-    cluster.report_xid(cluster.cards[1], 48)
+    cluster.report_xid(cluster.cards[1], DOUBLE_BIT_ECC_ERROR)
     cluster.run(45)
     assert cluster.outcomes()[1:] == ["Returned"] * is_repaired
     assert cluster.status["phase"] == ("Watching" if is_repaired else "Braking")
@@ -150,7 +156,7 @@ def test_a_replacement_has_its_own_record_and_is_held_until_it_is_tested(is_new_
     assert (first.uuid, second.uuid, second.fault) == (old.uuid, new.uuid, f"replaces {old.uuid}")
     assert conditions(first) == {"Finished"}
     assert (cluster.resets, cluster.drains, cluster.status["latched"]) == ([old], {}, [])
-    cluster.report_xid(new, 48)
+    cluster.report_xid(new, DOUBLE_BIT_ECC_ERROR)
     cluster.run_until_outcomes("Failed NeedsReplacement", "Returned", "Returned")
 
 
@@ -165,7 +171,7 @@ def test_a_failed_card_is_held_until_its_successor_has_tainted_it():
 
 def test_the_replacement_of_a_latched_card_does_not_inherit_its_fault():
     cluster = FleetSimulation(maxUnavailable=0)
-    cluster.report_xid(cluster.cards[0], 79)
+    cluster.report_xid(cluster.cards[0], FALLEN_OFF_THE_BUS)
     cluster.run(5)
     cluster.replace(cluster.cards[0])
     cluster.change(maxUnavailable=1)
@@ -201,7 +207,7 @@ def test_a_broken_card_on_another_node_is_reported_and_no_more():
     assert cluster.status["details"] == [note]
     assert not cluster.drains
     cluster.change(repeatedFaults={"count": 2, "days": 1})
-    cluster.report_xid(other, 48)
+    cluster.report_xid(other, DOUBLE_BIT_ECC_ERROR)
     cluster.run_until_outcomes("Failed NeedsReplacement", "Returned", "Returned")
     assert not cluster.status["details"]
 
@@ -210,7 +216,7 @@ def test_only_the_faults_within_the_days_count():
     cluster = FleetSimulation(repeatedFaults={"count": 2, "days": 7})
     for days, outcome in ((0, "Returned"), (8, "Returned"), (6, "Failed RepeatedFaults")):
         cluster.seconds += days * DAY
-        cluster.report_xid(cluster.cards[0], 48)
+        cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
         cluster.run_until_outcomes(*cluster.outcomes(), outcome)
 
 
@@ -233,7 +239,7 @@ def test_no_pod_is_evicted_without_the_policy():
     cluster = FleetSimulation()
     cluster.schedule(cluster.cards[0])
     cluster.budget_open = False
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.run(10)
     cluster.delete_policy()
     cluster.budget_open = True
@@ -244,7 +250,7 @@ def test_no_pod_is_evicted_without_the_policy():
 @pytest.mark.parametrize("has_copy", [True, False], ids=["new cordon", "earlier release"])
 def test_a_recreated_policy_has_the_failed_cards_and_the_latches(has_copy):
     cluster = with_dead_card(maxFailed=0)
-    cluster.report_xid(cluster.cards[1], 48, 45)
+    cluster.report_xid(cluster.cards[1], DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     cluster.run(5)
     if not has_copy:
         del cluster.drains[cluster.cordons()[0]]["metadata"]["annotations"]
@@ -262,7 +268,7 @@ def test_a_recreated_policy_knows_a_relapse_and_a_fault_from_the_gap():
     cluster.run_until_outcomes("Returned")
     cluster.delete_policy()
     cluster.run(2)
-    cluster.report_xid(cluster.cards[0], 48, 45)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     cluster.recreate_policy()
     cluster.run_until_outcomes("Returned", "Failed Relapse")
 
@@ -272,7 +278,7 @@ def test_the_status_advises_a_reset_for_a_card_that_has_had_none_since_its_fault
     cluster = in_phase("Returning")
     card = cluster.cards[0]
     cluster.run_until_outcomes("Returned")
-    cluster.report_xid(card, 48, 45)
+    cluster.report_xid(card, DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     cluster.run_until_outcomes("Returned", "Failed Relapse")
     if is_tested_first:
         cluster.request(card, testOnly=True)
@@ -314,7 +320,10 @@ def test_a_restored_open_repair_goes_on_only_with_its_maintenance(trigger, has_m
     card = cluster.cards[0]
     cluster.schedule(card)
     cluster.budget_open = False
-    cluster.report_xid(card, 48, 45) if trigger == "fault" else cluster.request(card)
+    if trigger == "fault":
+        cluster.report_xid(card, DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
+    else:
+        cluster.request(card)
     cluster.run(10)
     if not has_maintenance:
         cluster.drains.clear()
@@ -333,7 +342,7 @@ def test_a_rule_that_is_restored_without_its_maintenance_stops_no_repair():
     cluster.drains.clear()
     cluster.restore()
     cluster.run_until_outcomes("Cancelled MaintenanceDeleted")
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.run_until_outcomes("Cancelled MaintenanceDeleted", "Returned")
 
 
@@ -342,7 +351,7 @@ def test_a_restored_confirmation_does_not_confirm_the_next_mass_fault(old):
     cluster = FleetSimulation(3, massFaultShare="50%")
     cluster.confirm(old)
     for card in cluster.cards:
-        cluster.report_xid(card, 48)
+        cluster.report_xid(card, DOUBLE_BIT_ECC_ERROR)
     cluster.run(10)
     assert (cluster.status["phase"], cluster.status["massFault"]["number"]) == ("Held", 2)
 
@@ -352,7 +361,7 @@ def test_a_standby_latches_what_it_saw_unless_the_leader_has_dealt_with_it(is_re
     cluster = FleetSimulation()
     cluster.is_leading = False
     cluster.run(1)
-    cluster.report_xid(cluster.cards[0], 48, 45)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     if is_repaired:
         standby = cluster.controller, cluster.store, cluster._stored
         cluster.is_leading = True
@@ -384,7 +393,7 @@ def as_released(cluster):
 @pytest.mark.parametrize("seconds", range(1, 29, 2))
 def test_a_repair_of_the_last_release_is_adopted_with_no_pod_run_twice(seconds):
     cluster = FleetSimulation(pauseClients=False)
-    cluster.report_xid(cluster.cards[0], 48, 45)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     cluster.run(seconds, lambda _: "Succeeded")
     cluster.records.clear()
     as_released(cluster)
@@ -408,7 +417,7 @@ def test_a_verdict_survives_a_rollback_and_the_broken_uuid_is_taken_back():
 def test_a_test_alone_returns_a_failed_card_that_was_mended(dry_run):
     cluster = FleetSimulation(maxFailed=0)
     card = cluster.cards[0]
-    cluster.report_xid(card, 79, 45)
+    cluster.report_xid(card, FALLEN_OFF_THE_BUS, PREEMPTIVE_CLEANUP)
     cluster.run_until_outcomes("Failed NeedsReboot")
     cluster.change(dryRun=dry_run)
     cluster.request(card, testOnly=True, ignoreDryRun=dry_run)
@@ -430,7 +439,7 @@ def test_a_template_that_was_just_deleted_stops_the_drain():
 
 def test_the_advice_after_a_failed_reset_does_not_skip_the_reset():
     cluster = FleetSimulation(pauseClients=False)
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.run_until_outcomes("Failed RepairFailed")
     assert f"run: dra repair start {cluster.cards[0].uuid}; " in cluster.repair()["message"]
 
@@ -456,7 +465,7 @@ def test_a_request_waits_for_the_brake_and_the_budget_and_causes_no_relapse():
     cluster.run_until_outcomes("Draining")
     cluster.budget_open = True
     cluster.run_until_outcomes("Returned")
-    cluster.report_xid(card, 48)
+    cluster.report_xid(card, DOUBLE_BIT_ECC_ERROR)
     cluster.run_until_outcomes("Returned", "Returned")
 
 

@@ -13,6 +13,13 @@ from dra_operator.repair import latching
 from dra_testing.plugins.soak import FACTOR
 from dra_testing.repair.card_simulation import LAYOUTS, XID
 from dra_testing.repair.nvidia_simulation import ALERT, NO_FAULT_OF_THE_CARD, NvidiaSimulation
+from dra_testing.repair.xids import (
+    DOUBLE_BIT_ECC_ERROR,
+    GSP_TIMEOUT,
+    MICROCONTROLLER_HALT,
+    PREEMPTIVE_CLEANUP,
+    STOPPED_PROCESSING,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -122,7 +129,7 @@ def test_a_fault_that_is_overwritten_at_once_is_repaired(layout):
     cluster = NvidiaSimulation(layout, "plain")
     cluster.run(1)
     pod = cluster.schedule(cluster.cards[0])
-    cluster.report_xid(cluster.cards[0], 48, 45)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     cluster.run(60)
     assert (cluster.ends(), cluster.evictions, cluster.restarts) == (
         {0: "Returned"},
@@ -137,8 +144,8 @@ def test_a_fault_that_is_overwritten_at_once_is_repaired(layout):
 def test_of_two_failed_cards_both_return_and_the_third_never_notices(when):
     cluster = cluster_of(3, when=when)
     pod = cluster.schedule(cluster.cards[2])
-    cluster.report_xid(cluster.cards[0], 119)
-    cluster.report_xid(cluster.cards[1], 48)
+    cluster.report_xid(cluster.cards[0], GSP_TIMEOUT)
+    cluster.report_xid(cluster.cards[1], DOUBLE_BIT_ECC_ERROR)
     for _ in range(120):
         cluster.run(1)
         assert cluster.status["inRepair"] <= 1
@@ -150,9 +157,9 @@ def test_of_two_failed_cards_both_return_and_the_third_never_notices(when):
 
 def test_a_fault_during_the_test_counts_though_it_is_overwritten():
     cluster = cluster_of(1)
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     until(cluster, lambda: cluster.tested)
-    cluster.report_xid(cluster.cards[0], 48, 45)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     cluster.run(80, lambda name: cluster.works(name) and "Succeeded")
     assert (cluster.ends(), cluster.repair()["attempt"], cluster.broken) == (
         {0: "Returned"},
@@ -165,9 +172,9 @@ def test_a_fault_during_the_test_counts_though_it_is_overwritten():
 @pytest.mark.parametrize("when", [FATAL | {"latch": True}, FATAL], ids=["latch", "no latch"])
 def test_a_fault_during_the_restart_ends_the_attempt(when):
     cluster = cluster_of(1, when=when)
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     until(cluster, lambda: cluster.restarts)
-    cluster.report_xid(cluster.cards[0], 62)
+    cluster.report_xid(cluster.cards[0], MICROCONTROLLER_HALT)
     cluster.run(60, lambda name: cluster.works(name) and "Succeeded")
     assert (cluster.ends(), cluster.repair()["attempt"], cluster.broken) == (
         {0: "Returned"},
@@ -192,7 +199,7 @@ def test_the_status_counts_the_cards_with_a_taint_that_no_policy_matches():
 
 def test_a_dry_run_says_that_the_source_of_a_latch_is_gone():
     cluster = cluster_of(1, dryRun=True)
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.run(2)
     assert "is gone" not in details(cluster)
     cluster.cards[0].taint = None
@@ -206,7 +213,7 @@ def test_a_latched_card_takes_no_pods_behind_the_brake_and_outlives_the_operator
     cluster = cluster_of(2, maxUnavailable=0)
     card = cluster.cards[0]
     pod = cluster.schedule(card)
-    cluster.report_xid(card, 48, 45)
+    cluster.report_xid(card, DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     cluster.run(1)
     cluster.restart()
     cluster.renumber(*cluster.cards)
@@ -224,7 +231,7 @@ def test_a_latched_fault_waits_for_its_time_and_is_never_called_off():
     cluster = cluster_of(1, when=FATAL | {"latch": True, "for": "20s"})
     cluster.schedule(cluster.cards[0])
     cluster.budget_open = False
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.run(1)
     cluster.cards[0].taint = None
     cluster.run(15)
@@ -236,9 +243,9 @@ def test_a_latched_fault_waits_for_its_time_and_is_never_called_off():
 @pytest.mark.parametrize("how", ["uncordon", "name", "time"])
 def test_a_person_dismisses_a_latch(how):
     cluster = cluster_of(1, maxUnavailable=0)
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.run(10)
-    cluster.report_xid(cluster.cards[0], 45)
+    cluster.report_xid(cluster.cards[0], PREEMPTIVE_CLEANUP)
     (name,) = cluster.cordons()
     if how == "uncordon":
         del cluster.drains[name]
@@ -249,14 +256,14 @@ def test_a_person_dismisses_a_latch(how):
     assert is_clean(cluster)
     assert cluster.status["details"] == []
     assert "gpu-0: dismissed by a person" in cluster.events.record.call_args.args[3]
-    cluster.report_xid(cluster.cards[0], 48, 45)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     cluster.run(8)
     assert cluster.tainted_devices() == {"gpu-0"}, "a dismissal does not cover later faults"
 
 
 def test_returning_a_card_by_hand_ends_its_latch_and_its_cordon():
     cluster = cluster_of(1, maxUnavailable=0)
-    cluster.report_xid(cluster.cards[0], 48, 45)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     cluster.run(8)
     cluster.change(maxUnavailable=1)
     until(cluster, lambda: cluster.ends() == {0: "Failed"}, lambda _: "Failed")
@@ -267,14 +274,14 @@ def test_returning_a_card_by_hand_ends_its_latch_and_its_cordon():
 
 def test_without_repair_and_test_a_latched_card_waits_for_a_person():
     cluster = cluster_of(1, repair=None, restartDriver=None, test=None, retestAfterReboot=None)
-    cluster.report_xid(cluster.cards[0], 48, 45)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     cluster.run(20)
     assert (cluster.ends(), cluster.tainted_devices()) == ({0: "Failed"}, {"gpu-0"})
 
 
 def test_a_dry_run_latches_and_cordons_nothing():
     cluster = cluster_of(1, dryRun=True)
-    cluster.report_xid(cluster.cards[0], 48, 45)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     cluster.run(20)
     assert (cluster.drains, cluster.restarts) == ({}, [])
     assert f"would be drained: taint {XID}=48:NoSchedule" in details(cluster)
@@ -282,10 +289,10 @@ def test_a_dry_run_latches_and_cordons_nothing():
 
 def test_a_mass_fault_cordons_no_further_card():
     cluster = cluster_of(6, maxUnavailable=0, when=FATAL | {"latch": True, "for": "5m"})
-    cluster.report_xid(cluster.cards[0], 48, 45)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     cluster.run(8)
     for card in cluster.cards[1:5]:
-        cluster.report_xid(card, 48, 45)
+        cluster.report_xid(card, DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     cluster.run(20)
     assert (cluster.status["phase"], cluster.tainted_devices(), len(cluster.status["latched"])) == (
         "Held",
@@ -299,7 +306,7 @@ def test_a_mass_fault_cordons_no_further_card():
 
 def test_the_latches_of_a_deleted_node_go_after_a_day():
     cluster = cluster_of(1, maxUnavailable=0)
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.run(8)
     cluster.delete_node("node")
     cluster.run(8)
@@ -313,7 +320,7 @@ def test_the_number_of_latches_is_limited(monkeypatch):
     monkeypatch.setattr(latching, "LATCHES_MAX", 1)
     cluster = cluster_of(2, maxUnavailable=0)
     for card in cluster.cards:
-        cluster.report_xid(card, 48)
+        cluster.report_xid(card, DOUBLE_BIT_ECC_ERROR)
     cluster.run(8)
     assert (len(cluster.status["latched"]), cluster.status["waiting"]) == (1, 2)
     assert "1 further fault cannot be latched, since the limit is 1" in details(cluster)
@@ -324,9 +331,9 @@ def test_the_number_of_latches_is_limited(monkeypatch):
 
 def test_a_wiped_taint_that_no_policy_repairs_waits_for_a_person():
     cluster = cluster_of(4)
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.fail(cluster.cards[1], key="gpu.nvidia.com/gpu-lost", value="")
-    cluster.report_xid(cluster.cards[2], 43)
+    cluster.report_xid(cluster.cards[2], STOPPED_PROCESSING)
     cluster.run(80)
     (name,) = cluster.cordons()
     assert (cluster.ends(), cluster.tainted_devices(), cluster.violations) == (
@@ -352,13 +359,13 @@ def test_no_restart_runs_beside_a_reset_or_another_restart(sidecars):
     create_pod, cluster.create_pod = cluster.create_pod, admit
     slow = cluster.cards[1]
     for card in cluster.cards[:2]:
-        cluster.report_xid(card, 48)
+        cluster.report_xid(card, DOUBLE_BIT_ECC_ERROR)
     cluster.run(
         40, lambda name: None if cluster.reset_by.get(name) is slow else cluster.works(name)
     )
     assert (cluster.ends(), cluster.restarts) == ({0: "Restarting", 1: "Repairing"}, [])
     until(cluster, lambda: cluster.restarts)
-    cluster.report_xid(cluster.cards[2], 48)
+    cluster.report_xid(cluster.cards[2], DOUBLE_BIT_ECC_ERROR)
     cluster.run(120)
     assert cluster.ends() == dict.fromkeys(range(3), "Returned")
     assert is_clean(cluster)
@@ -370,7 +377,7 @@ def test_a_reset_waits_for_the_restart_of_another_policy():
     theirs |= {"maintenance": "m", "phase": "Restarting", "since": cluster.now().isoformat()}
     status = {"repairs": [theirs | {"driverPodUID": "u"}]}
     cluster.other_policies.append(cluster.policy | {"status": status})
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     cluster.run(30)
     assert (cluster.repair()["message"], cluster.jobs) == (
         "waits while the driver restarts for d/node/nic",
@@ -383,10 +390,10 @@ def test_a_reset_waits_for_the_restart_of_another_policy():
 )
 def test_without_exactly_one_pod_of_the_driver_nothing_is_evicted(count, text):
     cluster = cluster_of(2, maxUnavailable=2, waitTimeout="30s")
-    cluster.report_xid(cluster.cards[0], 48)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
     until(cluster, lambda: cluster.resets)
     cluster.plugins["node"] *= count
-    cluster.report_xid(cluster.cards[1], 48)
+    cluster.report_xid(cluster.cards[1], DOUBLE_BIT_ECC_ERROR)
     cluster.run(60)
     assert (cluster.ends(), cluster.restarts) == ({0: "Failed"}, [])
     assert text in cluster.repair()["message"]
@@ -416,7 +423,7 @@ def test_a_dry_run_names_a_wrong_daemon_set_before_any_fault():
 @pytest.mark.parametrize("value", ["true", "latched-nope", "2026-01-01", "2999-01-01T00:00:00Z"])
 def test_a_dismissal_that_means_nothing_is_named(value):
     cluster = cluster_of(1, dryRun=True)
-    cluster.report_xid(cluster.cards[0], 48, 45)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP)
     cluster.policy["metadata"]["annotations"] = {latches.DISMISSED: value}
     cluster.run(5)
     assert f"'{value}' dismisses nothing; use a name such as latched-node-gpu-0-" in details(
@@ -543,7 +550,13 @@ def test_no_broken_card_is_ever_free_and_all_are_repaired(number):
         match rng.randrange(10):
             case 0 if card.published:
                 cluster.faults.clear()
-                cluster.report_xid(card, *rng.choice([(48,), (119,), (48, 45), (43,)]))
+                sequences = [
+                    (DOUBLE_BIT_ECC_ERROR,),
+                    (GSP_TIMEOUT,),
+                    (DOUBLE_BIT_ECC_ERROR, PREEMPTIVE_CLEANUP),
+                    (STOPPED_PROCESSING,),
+                ]
+                cluster.report_xid(card, *rng.choice(sequences))
                 cluster.run(1)  # the fault is in the status before the operator can crash
             case 1 | 2 if card.published and card not in cluster.broken:
                 cluster.schedule(card, rng.choice(card.names))

@@ -1,0 +1,20 @@
+"""Names for the Xids, the error codes of NVIDIA's driver, that tests report."""
+
+# -- The card is not at fault.
+
+STOPPED_PROCESSING = 43
+#: Follows another Xid, and overwrites its taint with one that has the effect None.
+PREEMPTIVE_CLEANUP = 45
+
+# -- The card is broken.
+
+DOUBLE_BIT_ECC_ERROR = 48
+MICROCONTROLLER_HALT = 62
+ROW_REMAPPING_FAILURE = 64
+NVLINK_ERROR = 74
+#: No reset reaches the card, so its node needs a reboot.
+FALLEN_OFF_THE_BUS = 79
+#: The GPU System Processor does not answer. DCGM then has no metrics of any card of the node.
+GSP_TIMEOUT = 119
+GSP_ERROR = 120
+NVLINK_NETIR_ERROR = 149
