@@ -7,11 +7,11 @@ import textwrap
 import pytest
 import yaml
 
-from dra_cli import app
 from dra_testing.api import embedded_api
 from dra_testing.api.fault_proxy import FaultProxy
 from dra_testing.objects.builders import claim, request
 from dra_testing.plugins.suites import on_version
+from dra_testing.programs import command_line
 from dra_testing.programs.command_line import doctor
 from testcluster import kubeconfig
 from testcluster.fixtures import running
@@ -26,8 +26,8 @@ REAL = [on_version(v) for v in ("1.34", "1.35")]
 
 
 class Cluster:
-    def __init__(self, api, file, capsys):
-        self.api, self.kubeconfig, self._capsys = api, file, capsys
+    def __init__(self, api, file):
+        self.api, self.kubeconfig = api, file
         room = {"cpu": "4", "memory": "8Gi", "pods": "10"}
         api.ok(
             "POST", "/api/v1/nodes", {"metadata": {"name": "n"}, "status": {"allocatable": room}}
@@ -40,9 +40,8 @@ class Cluster:
             api.ok("POST", f"{GROUP}/deviceclasses", item)
 
     def dra(self, *arguments, connected=True):
-        self._capsys.readouterr()  # what the start of the cluster has printed
-        status = app.main([*arguments, *[f"--kubeconfig={self.kubeconfig}"] * connected])
-        return status, "".join(self._capsys.readouterr())
+        done = command_line.dra(*arguments, *[f"--kubeconfig={self.kubeconfig}"] * connected)
+        return done.status, done.out + done.err
 
     def pod(self, resource):
         container = {"name": "a", "image": "x", "resources": {"limits": {resource: "2"}}}
@@ -50,18 +49,18 @@ class Cluster:
 
 
 @pytest.fixture(params=["sandbox", *REAL])
-def cluster(request, tmp_path, capsys):
+def cluster(request, tmp_path):
     if request.param == "sandbox":
         with embedded_api.serve(36, **dict.fromkeys(OFF, False)) as api:
             proxy = FaultProxy(kubeconfig.write(tmp_path / "config", api.url), tmp_path)
             proxy.add(lambda call: call.path.startswith((f"{GROUP}a", f"{GROUP}b")), status=404)
             with contextlib.closing(proxy):  # the sandbox always serves alpha and beta versions
-                yield Cluster(api, proxy.kubeconfig, capsys)
+                yield Cluster(api, proxy.kubeconfig)
         return
     flags = {"kube-apiserver": ("--runtime-config=api/all=false,api/ga=true",)}
     options = {"gates": "none", "without": ("kube-controller-manager", "kube-scheduler")}
     with running(request.config, version=request.param, flags=flags, **options) as real:
-        yield Cluster(real.client, real.kubeconfig, capsys)
+        yield Cluster(real.client, real.kubeconfig)
 
 
 def test_explain_prints_a_claim_that_the_cluster_accepts(cluster):
@@ -76,8 +75,8 @@ def test_explain_prints_a_claim_that_the_cluster_accepts(cluster):
     assert (wanted["exactly"]["deviceClassName"], wanted["exactly"]["count"]) == ("host-fuse", 2)
 
 
-def test_after_an_upgrade_explain_says_to_apply_the_class_again(embedded_api, tmp_path, capsys):
-    cluster = Cluster(embedded_api, kubeconfig.write(tmp_path / "config", embedded_api.url), capsys)
+def test_after_an_upgrade_explain_says_to_apply_the_class_again(embedded_api, tmp_path):
+    cluster = Cluster(embedded_api, kubeconfig.write(tmp_path / "config", embedded_api.url))
     sent = json.dumps({"spec": {"extendedResourceName": "example.com/stick"}})
     annotations = {"kubectl.kubernetes.io/last-applied-configuration": sent}
     old = {"metadata": {"name": "radio", "annotations": annotations}, "spec": {}}

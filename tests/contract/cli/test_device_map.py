@@ -6,13 +6,13 @@ import json
 import os
 import re
 import subprocess
-import sys
 from html.parser import HTMLParser
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from dra_testing.programs.command_line import dra
 from testcluster import packages
 from testcluster.errors import Unavailable
 from testcluster.progress import Progress
@@ -42,8 +42,9 @@ class Elements(HTMLParser):
 
 
 def devices(*arguments: str) -> str:
-    command = [sys.executable, "-m", "dra_cli", "devices", *arguments]
-    return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+    done = dra("devices", *arguments, process=True)
+    assert done.status == 0, done.err
+    return done.out
 
 
 @pytest.fixture

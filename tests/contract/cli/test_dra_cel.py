@@ -19,7 +19,7 @@ import pytest
 
 from dra_testing.cel import golden_answers, hostile_expressions
 from dra_testing.cel.comparison import verdict
-from dra_testing.programs.command_line import run as dra
+from dra_testing.programs.command_line import Result, dra
 from dra_testing.programs.process_figures import processor
 
 JSON = dict[str, Any]
@@ -45,14 +45,14 @@ capacity:
 """
 
 
-def cel(*arguments: str, device: str | None = None) -> subprocess.CompletedProcess[str]:
+def cel(*arguments: str, device: str | None = None) -> Result:
     """An expression about a device that is given on standard input."""
     more = [] if device is None else ["--device", "-"]
     return dra("cel", *arguments, *more, stdin=device or "")
 
 
 def report(*arguments: str, device: str | None = None) -> JSON:
-    found: JSON = json.loads(cel(*arguments, "-o", "json", device=device).stdout)
+    found: JSON = json.loads(cel(*arguments, "-o", "json", device=device).out)
     return found
 
 
@@ -64,19 +64,19 @@ def answered(expression: str, device: str = DEVICE, *arguments: str) -> JSON:
 class TestText:
     def test_without_a_device(self) -> None:
         done = cel('device.driver == "x"')
-        assert (done.stdout, done.returncode) == ("type bool, costs at most 3 units\n", 0)
+        assert (done.out, done.status) == ("type bool, costs at most 3 units\n", 0)
 
     def test_value_and_cost(self) -> None:
         done = cel(f'{OWN}.model == "A100"', device=DEVICE)
-        assert done.returncode == 0
-        assert done.stdout.splitlines() == [
+        assert done.status == 0
+        assert done.out.splitlines() == [
             "type bool, costs at most 5 units",
             "DEVICE                    COST  VALUE",
             "gpu.example.com/gpu-0        5  match",
         ]
         no = cel(f'{OWN}.model == "H100"', device=DEVICE)
-        assert no.returncode == 0, "no match is an answer"
-        assert no.stdout.endswith("  no match\n")
+        assert no.status == 0, "no match is an answer"
+        assert no.out.endswith("  no match\n")
 
     @pytest.mark.parametrize(
         ("expression", "value"),
@@ -90,13 +90,13 @@ class TestText:
     )
     def test_derived(self, expression: str, value: str) -> None:
         done = cel(expression, "--derived", device=DEVICE)
-        assert done.returncode == 0
-        assert done.stdout.endswith(f"  {value}\n")
+        assert done.status == 0
+        assert done.out.endswith(f"  {value}\n")
 
     def test_compile_errors_have_a_caret_each(self) -> None:
         done = cel("device.driver == 1 ||\n  nope")
-        assert done.returncode == 1
-        assert done.stdout.splitlines() == [
+        assert done.status == 1
+        assert done.out.splitlines() == [
             "does not compile",
             "1:15: found no matching overload for '_==_' applied to '(string, int)'",
             " | device.driver == 1 ||",
@@ -126,21 +126,21 @@ class TestText:
         self, expression: str, error: str, shown: str, dots: int
     ) -> None:
         done = cel(expression, device=DEVICE)
-        assert done.returncode == 1
-        table, tail = done.stdout.splitlines()[:3], done.stdout.splitlines()[3:]
+        assert done.status == 1
+        table, tail = done.out.splitlines()[:3], done.out.splitlines()[3:]
         assert table[2].endswith("  error")
         assert tail == [f"gpu.example.com/gpu-0: {error}", f" | {shown}", f" | {'.' * dots}^"]
 
     def test_a_selector_whose_value_is_not_bool(self) -> None:
         done = cel(f"{OWN}.model", device=DEVICE)
-        assert done.returncode == 1
-        assert "CEL result of type string could not be converted to bool" in done.stdout
+        assert done.status == 1
+        assert "CEL result of type string could not be converted to bool" in done.out
 
     def test_an_expression_above_the_cost_limit(self) -> None:
         done = cel(loops(6))
-        assert done.returncode == 0, "stored ones are run up to the limit"
-        assert "costs at most 4555551 units\n" in done.stdout
-        assert "API servers reject the expression: the limit is 1000000 units" in done.stdout
+        assert done.status == 0, "stored ones are run up to the limit"
+        assert "costs at most 4555551 units\n" in done.out
+        assert "API servers reject the expression: the limit is 1000000 units" in done.out
 
 
 def loops(depth: int, body: str = "true") -> str:
@@ -193,9 +193,9 @@ class TestJson:
         assert failed["errors"] == 1
         (one,) = failed["devices"]
         assert (one["evalError"], one["offset"], one["cost"]) == ("no such key: x", len(OWN), 5)
-        assert cel("nope", "-o", "json").returncode == 1
-        assert cel(f"{OWN}.x == 1", "-o", "json", device=DEVICE).returncode == 1
-        assert cel("false", "-o", "json", device=DEVICE).returncode == 0
+        assert cel("nope", "-o", "json").status == 1
+        assert cel(f"{OWN}.x == 1", "-o", "json", device=DEVICE).status == 1
+        assert cel("false", "-o", "json", device=DEVICE).status == 0
 
     def test_without_a_device(self) -> None:
         assert sorted(report("true")) == [
@@ -235,7 +235,7 @@ class TestDevice:
         file = tmp_path / "device.json"
         file.write_text(json.dumps(yaml.safe_load(DEVICE)))
         done = cel(expression, "--device", str(file), "-o", "json")
-        assert json.loads(done.stdout)["devices"][0]["match"] is match
+        assert json.loads(done.out)["devices"][0]["match"] is match
 
     def test_an_empty_device_is_valid(self) -> None:
         assert answered('device.driver == ""', "{}") == {"match": True, "cost": 2}
@@ -259,10 +259,10 @@ class TestDevice:
     )
     def test_invalid_devices(self, content: str, message: str) -> None:
         done = cel("true", device=content)
-        assert (done.returncode, done.stdout) == (2, "")
-        assert done.stderr.count("\n") == 1
-        assert message in done.stderr
-        assert "standard input" in done.stderr
+        assert (done.status, done.out) == (2, "")
+        assert done.err.count("\n") == 1
+        assert message in done.err
+        assert "standard input" in done.err
 
     def test_an_invalid_version_fails_every_expression(self) -> None:
         found = answered("true", "attributes: {v: {version: x}}")
@@ -303,8 +303,8 @@ class TestSlices:
 
     def test_a_table_of_all_devices(self, tmp_path: Path) -> None:
         done = dra("cel", f'{OWN}.model == "A100"', *self.files(tmp_path))
-        assert done.returncode == 1
-        assert done.stdout.splitlines() == [
+        assert done.status == 1
+        assert done.out.splitlines() == [
             "type bool, costs at most 5 units",
             "DEVICE                     COST  VALUE",
             "gpu.example.com/p/a           5  match",
@@ -321,13 +321,13 @@ class TestSlices:
     def test_a_guard_for_the_driver_and_the_attribute(self, tmp_path: Path) -> None:
         text = f'device.driver == "{DRIVER}" && {OWN}.?model.orValue("") == "A100"'
         done = dra("cel", text, *self.files(tmp_path))
-        assert done.returncode == 0
-        assert done.stdout.endswith("1 of 5 devices match, 0 errors\n")
+        assert done.status == 0
+        assert done.out.endswith("1 of 5 devices match, 0 errors\n")
 
     def test_json_and_a_folder(self, tmp_path: Path) -> None:
         self.files(tmp_path)
         done = dra("cel", f"has({OWN}.model)", "-f", str(tmp_path), "-o", "json")
-        found = json.loads(done.stdout)
+        found = json.loads(done.out)
         assert found["errors"] == 0
         assert [(d["driver"], d["pool"], d["device"], d["match"]) for d in found["devices"]] == [
             (DRIVER, "p", "a", True),
@@ -340,7 +340,7 @@ class TestSlices:
     def test_derived_attributes_of_all_devices(self, tmp_path: Path) -> None:
         text = f'{OWN}.?model.orValue("none")'
         done = dra("cel", text, "--derived", *self.files(tmp_path))
-        values = [line.split("  ")[-1] for line in done.stdout.splitlines()[2:]]
+        values = [line.split("  ")[-1] for line in done.out.splitlines()[2:]]
         expected = ["A100", "H100", "none", "none", "none"]
         assert values == [json.dumps({"string": value}) for value in expected]
 
@@ -349,8 +349,8 @@ class TestSlices:
     )
     def test_no_device_at_all(self, content: str) -> None:
         done = dra("cel", "true", "-f", "-", stdin=content)
-        assert (done.returncode, done.stdout) == (2, "")
-        assert done.stderr == "dra: standard input: no ResourceSlice with devices found\n"
+        assert (done.status, done.out) == (2, "")
+        assert done.err == "dra: standard input: no ResourceSlice with devices found\n"
 
     def test_a_broken_file_leaves_the_devices_of_others(self, tmp_path: Path) -> None:
         broken = slice_("q", gpu("b", "A100"))
@@ -359,28 +359,28 @@ class TestSlices:
         (tmp_path / "b.json").write_text(json.dumps(broken))
         (tmp_path / "c.json").write_text(json.dumps(slice_("p", gpu("a", "A100"))))
         done = dra("cel", f'{OWN}.model == "A100"', "-f", str(tmp_path))
-        assert done.returncode == 2
-        assert f"{DRIVER}/p/a" in done.stdout
-        assert [line.split(": ")[1] for line in done.stderr.splitlines()] == [
+        assert done.status == 2
+        assert f"{DRIVER}/p/a" in done.out
+        assert [line.split(": ")[1] for line in done.err.splitlines()] == [
             str(tmp_path / "a.yaml"),
             str(tmp_path / "b.json"),
         ]
 
     def test_missing_and_invalid_files(self, tmp_path: Path) -> None:
-        assert "No such file" in dra("cel", "true", "-f", str(tmp_path / "x.yaml")).stderr
+        assert "No such file" in dra("cel", "true", "-f", str(tmp_path / "x.yaml")).err
         broken = slice_("p", {"name": "a", "attributes": 5})
         done = dra("cel", "true", "-f", "-", stdin=json.dumps(broken))
-        assert done.returncode == 2
-        assert "spec.devices[0].attributes" in done.stderr
+        assert done.status == 2
+        assert "spec.devices[0].attributes" in done.err
 
     @pytest.mark.slow
     def test_thousands_of_devices_get_a_line_each_and_one_summary(self) -> None:
         slices = [slice_(f"p{n}", *(gpu(f"d{i}") for i in range(128))) for n in range(40)]
         text = "\n---\n".join(map(json.dumps, slices))
         done = dra("cel", f"{OWN}.model == 'x'", "-f", "-", stdin=text)
-        assert done.stdout.endswith("0 of 5120 devices match, 5120 errors\n")
-        assert "and 5119 more: no such key: model" in done.stdout
-        assert done.stdout.count("\n") == 5120 + 6
+        assert done.out.endswith("0 of 5120 devices match, 5120 errors\n")
+        assert "and 5119 more: no such key: model" in done.out
+        assert done.out.count("\n") == 5120 + 6
 
 
 class TestEnvironments:
@@ -401,7 +401,7 @@ class TestEnvironments:
             for version in ("1.36", "1.37")
             for new in ((), ("--new",))
         ]
-        assert tuple(done.returncode == 0 for done in asked) == taken
+        assert tuple(done.status == 0 for done in asked) == taken
 
     @pytest.mark.parametrize(
         ("expression", "gate", "default"),
@@ -412,12 +412,12 @@ class TestEnvironments:
     )
     def test_gates_of_an_api_server(self, expression: str, gate: str, default: bool) -> None:
         def taken(*arguments: str) -> bool:
-            return cel(expression, "--new", *arguments).returncode == 0
+            return cel(expression, "--new", *arguments).status == 0
 
         assert taken() is default
         assert taken(f"--feature-gates={gate}=true")
         assert not taken(f"--feature-gates={gate}=false")
-        assert cel(expression, f"--feature-gates={gate}=false").returncode == 0, "it is stored"
+        assert cel(expression, f"--feature-gates={gate}=false").status == 0, "it is stored"
 
 
 class TestCalls:
@@ -449,9 +449,9 @@ class TestCalls:
         self, arguments: list[str], message: str
     ) -> None:
         done = dra("cel", *arguments)
-        assert (done.returncode, done.stdout) == (2, "")
-        assert done.stderr.count("\n") == 1
-        assert message in done.stderr
+        assert (done.status, done.out) == (2, "")
+        assert done.err.count("\n") == 1
+        assert message in done.err
 
     def test_help_names_every_flag(self) -> None:
         done = dra("cel", "--help")
@@ -459,8 +459,8 @@ class TestCalls:
             "--derived", "--device", "--filename", "--batch", "--new", "--kubernetes-version",
             "--feature-gates", "--timeout", "--output",
         ):  # fmt: skip
-            assert flag in done.stdout
-        assert " cel " in dra("--help").stdout
+            assert flag in done.out
+        assert " cel " in dra("--help").out
 
     @pytest.mark.parametrize(
         ("words", "found"),
@@ -552,8 +552,8 @@ def batch(lines: Iterable[JSON | bytes], *arguments: str) -> tuple[list[JSON], i
     """All answers, and the exit status."""
     given = (line if isinstance(line, bytes) else json.dumps(line).encode() for line in lines)
     done = dra("cel", "--batch", "-", *arguments, stdin=b"\n".join(given) + b"\n")
-    assert done.stderr == ""
-    return [json.loads(line) for line in done.stdout.splitlines()], done.returncode
+    assert done.err == ""
+    return [json.loads(line) for line in done.out.splitlines()], done.status
 
 
 class TestBatch:
@@ -616,9 +616,9 @@ class TestBatch:
         questions = [{**c, "device": data["devices"][c["device"]]} for c in data["cases"]]
         file.write_text("".join(json.dumps(question) + "\n" for question in questions))
         done = dra("cel", "--batch", str(file), "--timeout=60", process=True)
-        answers = [json.loads(line) for line in done.stdout.splitlines()]
+        answers = [json.loads(line) for line in done.out.splitlines()]
         assert len(answers) == 204
-        assert done.returncode == 1
+        assert done.status == 1
         for case, answer in zip(data["cases"], answers, strict=True):
             assert answer["id"] == case["id"]
             assert verdict(answer) == verdict(case["expect"]), case
@@ -653,7 +653,7 @@ class TestBatch:
     @pytest.mark.slow
     def test_a_last_line_without_an_end(self) -> None:
         done = dra("cel", "--batch", "-", stdin='{"expression": "true"}', process=True)
-        assert json.loads(done.stdout)["match"] is True
+        assert json.loads(done.out)["match"] is True
 
     def test_characters_of_every_kind(self) -> None:
         text = "\u00fc\U0001f600\u2028"
@@ -843,8 +843,8 @@ class TestHostile:
         text = "lists.range(100000).all(x, x >= 0)"
         assert answered(text)["match"] is True
         done = cel(text, "--timeout", "0.001", device=DEVICE)
-        assert done.returncode == 1
-        assert "operation interrupted: deadline exceeded" in done.stdout
+        assert done.status == 1
+        assert "operation interrupted: deadline exceeded" in done.out
         with Asking("--timeout", "0.001") as asked:
             assert "operation interrupted" in asked.ask({"expression": text})["evalError"]
             assert asked.ask({"expression": "true"})["match"] is True, "each has its own time"

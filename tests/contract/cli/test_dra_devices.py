@@ -52,9 +52,9 @@ def publish(harness: Harness, node: str) -> None:
 
 
 def run(cluster: Cluster, *arguments: str) -> str:
-    done = command_line.run("devices", f"--kubeconfig={cluster.kubeconfig}", *arguments)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+    done = command_line.dra("devices", f"--kubeconfig={cluster.kubeconfig}", *arguments)
+    assert done.status == 0, done.err
+    return done.out
 
 
 def test_free_devices_are_those_that_the_scheduler_allocates(control_plane: Cluster) -> None:

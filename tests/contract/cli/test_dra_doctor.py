@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import re
 import signal
@@ -37,9 +36,9 @@ BUS = "resource.kubernetes.io/pciBusID"
 
 def doctor(*arguments: str) -> tuple[dict[str, Any], int]:
     """The report as JSON, and the exit status."""
-    done = command_line.run("doctor", "-o", "json", "--min-age=0", *arguments)
-    assert done.stdout, done.stderr
-    return json.loads(done.stdout), done.returncode
+    done = command_line.dra("doctor", "-o", "json", "--min-age=0", *arguments)
+    assert done.out, done.err
+    return done.json(), done.status
 
 
 def on_cluster(kubeconfig: Path, about: str = "") -> tuple[dict[str, Any], int]:

@@ -19,6 +19,7 @@ from dra_core.pending.progress import explain_pod
 from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template
 from dra_testing.objects.mistakes import Mistake, mistakes, suggested
 from dra_testing.programs import command_line
+from dra_testing.programs.command_line import Result
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
@@ -38,18 +39,18 @@ class Explained:
         self.driver = self.harness.driver
         self.node = self.harness.node()
 
-    def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+    def run(self, *arguments: str) -> Result:
         where = ["-n", self.harness.name, "--kubeconfig", str(self.cluster.kubeconfig)]
-        return command_line.run("explain", *arguments, *where)
+        return command_line.dra("explain", *arguments, *where)
 
     def pod(self, name: str, *texts: str) -> list[str]:
         """Wait until the explanation contains these texts; returns its lines."""
 
         def probe() -> list[str]:
             done = self.run("pod", name)
-            assert done.returncode == 0, done.stderr
-            assert all(text in done.stdout for text in texts), done.stdout
-            return done.stdout.splitlines()
+            assert done.status == 0, done.err
+            assert all(text in done.out for text in texts), done.out
+            return done.out.splitlines()
 
         return wait_for(f"explained with {texts}", probe, interval=0.5)
 
@@ -171,16 +172,16 @@ def test_json_has_codes_and_a_missing_pod_is_an_error(explained: Explained) -> N
     harness.slice(explained.node, "gpu-0")
     harness.claim("many", harness.request(count=2))
     done = explained.run("claim", "many", "-o", "json")
-    found = json.loads(done.stdout)
-    assert (found["code"], done.returncode) == ("claim-unused", 0)
+    found = json.loads(done.out)
+    assert (found["code"], done.status) == ("claim-unused", 0)
     (request,) = found["details"]
     assert (request["code"], request["facts"]["devices"]) == ("too-few-devices", 1)
     assert [detail["code"] for detail in request["details"]] == ["change"]
 
     done = explained.run("pod/none")
-    assert (done.stdout, done.returncode) == ("", 1)
-    assert done.stderr == f"dra: Pod {harness.name}/none does not exist\n"
-    assert explained.run("rollout/train").stderr == (
+    assert (done.out, done.status) == ("", 1)
+    assert done.err == f"dra: Pod {harness.name}/none does not exist\n"
+    assert explained.run("rollout/train").err == (
         "dra: Pod rollout/train does not exist; if 'rollout' is a kind and not a namespace, "
         "select its pods with -l LABELS: that kind is not supported, "
         "unless the object has a Kueue Workload\n"

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dra_cli import app
+from dra_testing.programs.command_line import dra
 from testcluster.cluster import Cluster
 from testcluster.repository import REPOSITORY
 
@@ -18,24 +18,16 @@ CLASSES = "/apis/resource.k8s.io/v1/deviceclasses"
 CLAIMS = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
 
 
-def printed(capsys: pytest.CaptureFixture[str], *arguments: str) -> tuple[int, str, str]:
-    """Exit status, output and errors of ``dra host``."""
-    status = app.main(["host", *arguments])
-    return status, *capsys.readouterr()
-
-
-def test_it_lists_devices_of_this_machine_beside_a_mistake(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_it_lists_devices_of_this_machine_beside_a_mistake(tmp_path: Path) -> None:
     file = tmp_path / "sets.yaml"
     file.write_text("sets: {zero: {nodes: [/dev/zero], alias: /dev/nought}, wrong: {nodes: x}}")
-    status, output, errors = printed(capsys, "list", "-f", str(file))
+    status, output, errors = dra("host", "list", "-f", str(file))
     rows = [line.split() for line in output.splitlines()]
     assert ["zero", "1", "/dev/zero", "/dev/nought"] in rows
     assert (status, errors) == (1, "dra: set wrong: nodes: 'x' must be a list; write [x]\n")
 
 
-def test_it_lists_devices_of_cdi_specs(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_it_lists_devices_of_cdi_specs(tmp_path: Path) -> None:
     file, specs = tmp_path / "sets.yaml", tmp_path / "cdi"
     file.write_text('sets: {gpu: {cdi: "nvidia.com/gpu=*", shares: 2}}')
     specs.mkdir()
@@ -49,32 +41,28 @@ def test_it_lists_devices_of_cdi_specs(tmp_path: Path, capsys: pytest.CaptureFix
         - {name: all, containerEdits: {deviceNodes: [{path: /dev/nvidia0}]}}
         """
     )
-    status, output, errors = printed(capsys, "list", "-f", str(file), "--cdi", str(specs))
+    status, output, errors = dra("host", "list", "-f", str(file), "--cdi", str(specs))
     assert ["gpu-0", "2", "nvidia.com/gpu=0"] in [line.split() for line in output.splitlines()]
     assert status == 1
     assert errors.startswith(f"dra: CDI spec {specs / 'damaged.json'}: not valid: it needs 'kind'")
 
 
-def test_the_manifests_have_the_classes_of_the_default_sets(
-    capsys: pytest.CaptureFixture[str],
-) -> None:
+def test_the_manifests_have_the_classes_of_the_default_sets() -> None:
     shipped = (REPOSITORY / "manifests/components/host/deviceclasses.yaml").read_text()
-    status, output, _ = printed(capsys, "classes")
+    status, output, _ = dra("host", "classes")
     assert status == 0
     assert [*yaml.safe_load_all(shipped)] == [*yaml.safe_load_all(output)]
 
 
-def test_classes_for_another_domain_do_not_replace_those_of_the_manifests(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_classes_for_another_domain_do_not_replace_those_of_the_manifests(tmp_path: Path) -> None:
     file = tmp_path / "config.yaml"
     file.write_text("domain: squat.ai")
     for options in (["--domain", "squat.ai"], ["-f", str(file)]):
-        _, output, _ = printed(capsys, "classes", *options)
+        _, output, _ = dra("host", "classes", *options)
         found = {c["metadata"]["name"]: c["spec"] for c in yaml.safe_load_all(output)}
         assert found["host-fuse"]["extendedResourceName"] == "devic.es/fuse"
         assert found["host-fuse.squat.ai"]["extendedResourceName"] == "squat.ai/fuse"
-    status, output, errors = printed(capsys, "classes", "--domain", "squat.ai/")
+    status, output, errors = dra("host", "classes", "--domain", "squat.ai/")
     assert (status, output) == (2, "")
     assert "domain 'squat.ai/'" in errors
 
@@ -83,12 +71,12 @@ def test_classes_for_another_domain_do_not_replace_those_of_the_manifests(
 @pytest.mark.any_cluster
 @pytest.mark.parametrize("text", CONFIGURATIONS, ids=lambda text: text.partition("\n")[0])
 def test_classes_for_generic_device_plugin_are_valid(
-    control_plane: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str], text: str
+    control_plane: Cluster, tmp_path: Path, text: str
 ) -> None:
     file = tmp_path / "config.yaml"
     file.write_text(text.partition("\n")[2])
     content = yaml.safe_load(file.read_text())
-    status, output, errors = printed(capsys, "classes", "-f", str(file))
+    status, output, errors = dra("host", "classes", "-f", str(file))
     assert (status, errors) == (0, "")
     classes = {item["spec"]["extendedResourceName"]: item for item in yaml.safe_load_all(output)}
     domain = content.get("domain", "devic.es")

@@ -14,15 +14,13 @@ from typing import Any
 import pytest
 
 from dra_testing.programs import process_figures
-from dra_testing.programs.command_line import run as dra
+from dra_testing.programs.command_line import Result, dra
 from testcluster.repository import REPOSITORY
 
 GIB = 2**30
 
 
-def lint(
-    content: str | bytes, *arguments: str, process: bool = False
-) -> subprocess.CompletedProcess[str]:
+def lint(content: str | bytes, *arguments: str, process: bool = False) -> Result:
     return dra("lint", "-f", "-", *arguments, stdin=content, process=process)
 
 
@@ -37,14 +35,14 @@ spec: {}
 def test_the_manifests_of_this_project_are_clean() -> None:
     gates = "--feature-gates=DRADerivedAttributes=true"  # for one of the examples
     done = dra("lint", "-f", str(REPOSITORY / "manifests"), gates, "--strict")
-    assert (done.stdout, done.returncode) == ("", 0)
-    assert "0 errors, 0 warnings" in done.stderr
+    assert (done.out, done.status) == ("", 0)
+    assert "0 errors, 0 warnings" in done.err
 
 
 def test_an_error_has_the_path_and_type_of_the_api_server() -> None:
     done = lint(CLASS.replace("name: gpu", "name: Gpu_1"), process=True)
-    assert done.returncode == 1
-    (line,) = done.stdout.splitlines()
+    assert done.status == 1
+    (line,) = done.out.splitlines()
     assert line.startswith("standard input:3: error: DeviceClass Gpu_1: metadata.name: ")
     assert line.endswith(" [FieldValueInvalid]")
 
@@ -67,7 +65,7 @@ def test_a_full_disk_under_standard_error_is_status_2() -> None:
 
 def test_version_is_that_of_the_package() -> None:
     done = dra("version", process=True)
-    assert (done.returncode, done.stdout) == (0, f"dra, version {metadata.version('dragoman')}\n")
+    assert (done.status, done.out) == (0, f"dra, version {metadata.version('dragoman')}\n")
 
 
 def test_common_mistakes_in_selectors_have_a_hint() -> None:
@@ -78,14 +76,14 @@ def test_common_mistakes_in_selectors_have_a_hint() -> None:
         'device.attributes["a.io"].x.includes(1)': "1.36 or newer with the feature gate DRAList",
     }
     spec = json.dumps({"selectors": [{"cel": {"expression": text}} for text in hints]})
-    lines = lint(CLASS.replace("{}", spec), "--kubernetes-version=1.36").stdout.splitlines()
+    lines = lint(CLASS.replace("{}", spec), "--kubernetes-version=1.36").out.splitlines()
     assert all(hint in line for hint, line in zip(hints.values(), lines, strict=True)), lines
 
 
 def test_json_has_the_same_findings() -> None:
     done = lint(CLASS.replace("name: gpu", "name: Gpu_1"), "-o", "json")
-    report: dict[str, Any] = json.loads(done.stdout)
-    assert done.returncode == 1
+    report: dict[str, Any] = json.loads(done.out)
+    assert done.status == 1
     (found,) = report["findings"]
     assert found["level"] == "error"
     assert (found["field"], found["type"]) == ("metadata.name", "FieldValueInvalid")
@@ -119,15 +117,15 @@ def test_each_finding_names_file_line_and_namespace(tmp_path: Path) -> None:
     file = tmp_path / "a,b.yaml"
     file.write_text(PLACES)
     field = "spec.devices.requests[0].exactly.cuont"
-    text = dra("lint", str(file)).stdout.splitlines()
+    text = dra("lint", str(file)).out.splitlines()
     assert text[0].startswith(f"{file}:13: error: ResourceClaim ml/a: {field}: unknown field")
     assert text[1].startswith(f"{file}:18: warning: DeviceTaintRule x: spec.deviceSelector: ")
-    annotation, _ = dra("lint", str(file), "-o", "github").stdout.splitlines()
+    annotation, _ = dra("lint", str(file), "-o", "github").out.splitlines()
     start = (
         f"::error file={str(file).replace(',', '%2C')},line=13,title=ResourceClaim ml/a::{field}"
     )
     assert annotation.startswith(start)
-    (run,) = json.loads(dra("lint", str(file), "-o", "sarif").stdout)["runs"]
+    (run,) = json.loads(dra("lint", str(file), "-o", "sarif").out)["runs"]
     assert [r["ruleId"] for r in run["results"]] == ["UnknownField", "taints-every-device"]
     place = run["results"][1]["locations"][0]["physicalLocation"]
     assert place["artifactLocation"]["uri"].endswith("/a%2Cb.yaml")
@@ -141,8 +139,8 @@ def test_there_are_warnings_for_fields_that_the_server_drops() -> None:
     newest = lint(json.dumps(data), "-o", "json")
     older = lint(json.dumps(data), "-o", "json", "--kubernetes-version=1.36")
 
-    def dropped(done: subprocess.CompletedProcess[str]) -> set[str]:
-        findings = json.loads(done.stdout)["findings"]
+    def dropped(done: Result) -> set[str]:
+        findings = json.loads(done.out)["findings"]
         return {f["field"] for f in findings if f["type"] == "dropped-field"}
 
     assert "spec.devices[].nodeAllocatableResources" in dropped(newest), "its gate is off"
@@ -195,8 +193,8 @@ spec: {deviceSelector: {driver: x}, taint: {key: a, effect: NoExecute}}
 def test_unknown_fields_are_errors(text: str, place: str, meant: str) -> None:
     """``test_unknown_fields.py`` compares this with API servers."""
     done = lint(text)
-    assert done.returncode == 1
-    (line,) = [line for line in done.stdout.splitlines() if ": error: " in line]
+    assert done.status == 1
+    (line,) = [line for line in done.out.splitlines() if ": error: " in line]
     assert f": {place}: unknown field, did you mean {meant!r}? [UnknownField]" in line
 
 
@@ -227,10 +225,10 @@ spec:
 )
 def test_wrong_references_of_pods_to_claims_are_errors(old: str, new: str, field: str) -> None:
     """``test_unknown_fields.py`` compares this with API servers."""
-    assert lint(POD).returncode == 0
+    assert lint(POD).status == 0
     done = lint(f"{POD.replace(old, new)}---\n{CLAIM.replace('gpu', 'gpu, cuont: 2')}")
-    assert (done.returncode, f" spec.{field}" in done.stdout) == (1, True), done.stderr
-    assert ".cuont: unknown field" in done.stdout
+    assert (done.status, f" spec.{field}" in done.out) == (1, True), done.err
+    assert ".cuont: unknown field" in done.out
 
 
 @pytest.mark.parametrize(
@@ -249,15 +247,15 @@ def test_unknown_metadata_of_pods_workloads_and_namespaces_is_an_error(
     text: str, place: str
 ) -> None:
     done = lint(text)
-    assert done.returncode == 1
-    assert f": {place}.lables: unknown field, did you mean 'labels'?" in done.stdout
+    assert done.status == 1
+    assert f": {place}.lables: unknown field, did you mean 'labels'?" in done.out
 
 
 def test_a_pod_that_names_a_missing_template_or_request_gets_warnings() -> None:
     pod = POD.replace("{name: p}", "{name: p, namespace: ops}")
     right = pod.replace("[{name: gpu}]", "[{name: gpu, request: r}]")
     wrong = pod.replace("Name: c", "TemplateName: tt"), right.replace("request: r", "request: x")
-    template, request = lint("---\n".join([CLAIM, TEMPLATE, right, *wrong])).stdout.splitlines()
+    template, request = lint("---\n".join([CLAIM, TEMPLATE, right, *wrong])).out.splitlines()
     assert "TemplateName: 'tt' is not in the given files; did you mean 't'?" in template
     assert "claims[0].request: claim 'gpu' has no request 'x'" in request
 
@@ -274,7 +272,7 @@ def test_a_pod_that_names_a_missing_template_or_request_gets_warnings() -> None:
 def test_a_pod_that_names_a_missing_claim(namespace: str, name: str, warning: str) -> None:
     pod = POD.replace("{name: p}", f"{{name: p, namespace: {namespace}}}")
     done = lint(f"{CLAIM}---\n{pod.replace('Name: c', f'Name: {name}')}")
-    assert warning in done.stdout if warning else not done.stdout
+    assert warning in done.out if warning else not done.out
 
 
 @pytest.mark.slow
@@ -297,37 +295,37 @@ def test_18_mib_of_slices_are_checked() -> None:
     ]
     dump = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
     assert len(dump) > 18 * 2**20
-    (line,) = lint(dump).stdout.splitlines()
+    (line,) = lint(dump).out.splitlines()
     assert "ResourceSlice s199: spec.devices[0].name" in line
 
 
 def test_taint_rules_of_1_34() -> None:
     old = "--kubernetes-version=1.34", "--feature-gates=DRADeviceTaints=true"
-    assert "use resource.k8s.io/v1alpha3" in lint(TAINT_RULE, *old).stdout
+    assert "use resource.k8s.io/v1alpha3" in lint(TAINT_RULE, *old).out
     rule = TAINT_RULE.replace("/v1", "/v1alpha3").replace("driver:", "deviceClassName:")
-    assert lint(rule, *old).returncode == 0
-    assert "exists in Kubernetes 1.34, but not in 1.37" in lint(rule).stdout
+    assert lint(rule, *old).status == 0
+    assert "exists in Kubernetes 1.34, but not in 1.37" in lint(rule).out
 
 
 def test_parameters_of_drivers_may_have_any_field() -> None:
     config = "config: [{opaque: {driver: a.example.com, parameters: {cuont: 2, specs: {}}}}]"
     done = lint(CLASS.replace("{}", f"{{{config}}}"), "--strict")
-    assert (done.stdout, done.returncode) == ("", 0)
+    assert (done.out, done.status) == ("", 0)
 
 
 def test_there_is_also_a_warning_for_a_selector_that_a_typing_error_leaves_empty() -> None:
     done = lint(TAINT_RULE.replace("driver", "drvier"), "--strict")
-    assert "[taints-every-device]" in done.stdout
+    assert "[taints-every-device]" in done.out
     done = lint(TAINT_RULE.replace("driver: x", ""))
-    assert (done.returncode, "[taints-every-device]" in done.stdout) == (0, True)
+    assert (done.status, "[taints-every-device]" in done.out) == (0, True)
 
 
 def test_a_kind_that_the_server_has_only_in_older_versions() -> None:
-    assert lint(TAINT_RULE).returncode == 0
+    assert lint(TAINT_RULE).status == 0
     done = lint(TAINT_RULE, "--kubernetes-version=1.36")
-    assert "apiVersion: Kubernetes 1.36 has no DeviceTaintRule in resource.k8s.io/v1" in done.stdout
+    assert "apiVersion: Kubernetes 1.36 has no DeviceTaintRule in resource.k8s.io/v1" in done.out
     older = TAINT_RULE.replace("/v1", "/v1beta2")
-    assert lint(older, "--kubernetes-version=1.36").returncode == 0
+    assert lint(older, "--kubernetes-version=1.36").status == 0
 
 
 @pytest.mark.parametrize("text", [CLAIM, TEMPLATE], ids=["claim", "template"])
@@ -335,13 +333,13 @@ def test_admin_access_beside_the_labelled_namespace(text: str) -> None:
     asking = text.replace("gpu", "gpu, adminAccess: true")
     namespace = "apiVersion: v1\nkind: Namespace\nmetadata: {name: ops, labels: {%s: 'true'}}\n"
     labelled = namespace % "resource.kubernetes.io/admin-access"
-    assert lint(f"{asking}---\n{labelled}").returncode == 0
+    assert lint(f"{asking}---\n{labelled}").status == 0
     unknown = lint(f"{asking}---\n{labelled.replace('ops', 'dev')}")
-    assert (unknown.returncode, "add the Namespace" in unknown.stdout) == (0, True)
+    assert (unknown.status, "add the Namespace" in unknown.out) == (0, True)
     for other in (namespace % "other", labelled.replace("'", "")):
         done = lint(f"{other}---\n{asking}")
-        assert "adminAccess: needs the label" in done.stdout
-        assert done.returncode == 1
+        assert "adminAccess: needs the label" in done.out
+        assert done.status == 1
 
 
 def test_admin_access_in_an_older_version_with_the_namespace_in_another_file(
@@ -354,15 +352,15 @@ def test_admin_access_in_an_older_version_with_the_namespace_in_another_file(
     asking = CLAIM.replace("/v1", "/v1beta1").replace(
         "exactly: {deviceClassName: gpu}", "deviceClassName: gpu, adminAccess: true"
     )
-    assert "adminAccess: needs the label" in lint(asking).stdout
-    assert lint(asking, "-f", str(file)).returncode == 0
+    assert "adminAccess: needs the label" in lint(asking).out
+    assert lint(asking, "-f", str(file)).status == 0
 
 
 @pytest.mark.parametrize("version", ["v1", "resource.k8s.oi/v1", "", "resource.k8s.io/v1alpha9"])
 def test_an_object_of_a_wrong_version_is_not_skipped(version: str) -> None:
     done = lint(CLAIM.replace("resource.k8s.io/v1", version))
-    assert done.returncode == 1
-    assert "of a ResourceClaim is not one of: resource.k8s.io/v1, " in done.stdout
+    assert done.status == 1
+    assert "of a ResourceClaim is not one of: resource.k8s.io/v1, " in done.out
 
 
 def test_warnings_fail_only_with_strict() -> None:
@@ -371,10 +369,10 @@ def test_warnings_fail_only_with_strict() -> None:
         "apiVersion: resource.k8s.io/v1\nkind: ResourceSlice\nmetadata: {name: s}\n"
         f"spec: {{driver: gpu.example.com, nodeName: n1, {pool}, devices: [{{name: d}}]}}\n"
     )
-    assert lint(text).returncode == 0
+    assert lint(text).status == 0
     done = lint(text, "--strict")
-    assert done.returncode == 1
-    assert "incomplete: 1 of 2 slices" in done.stdout
+    assert done.status == 1
+    assert "incomplete: 1 of 2 slices" in done.out
 
 
 def test_lists_and_several_documents_and_other_kinds() -> None:
@@ -387,7 +385,7 @@ def test_lists_and_several_documents_and_other_kinds() -> None:
     }
     text = "\n---\n".join([CLASS, pod, json.dumps(listed), json.dumps(typed)])
     done = lint(text, "-o", "json")
-    report = json.loads(done.stdout)
+    report = json.loads(done.out)
     assert report["objects"] == {"checked": 2, "skipped": 2, "passedOver": 2}
     assert [f["object"] for f in report["findings"]] == ["DeviceClass Bad_1"]
 
@@ -424,7 +422,7 @@ HOSTILE: dict[str, tuple[str | bytes, str]] = {
 def usual_seconds() -> float:
     """The CPU time that the command takes for one valid object."""
     began = process_figures.children_processor()
-    assert lint(CLASS, process=True).returncode == 0
+    assert lint(CLASS, process=True).status == 0
     return process_figures.children_processor() - began
 
 
@@ -437,11 +435,11 @@ def test_hostile_input_is_one_line_in_bounded_time_and_memory(name: str, usual_s
     done = lint(content, process=True)
     assert process_figures.children_processor() - began < 20 * usual_seconds
     assert max(before, resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss) * 1024 < GIB
-    assert "Traceback" not in done.stderr
-    assert done.returncode == 2
-    assert done.stderr.count("\n") == 1
-    assert done.stderr.startswith("dra: standard input")
-    assert message in done.stderr
+    assert "Traceback" not in done.err
+    assert done.status == 2
+    assert done.err.count("\n") == 1
+    assert done.err.startswith("dra: standard input")
+    assert message in done.err
 
 
 @pytest.mark.large
@@ -451,8 +449,8 @@ def test_ten_megabytes_of_objects_take_bounded_time_and_memory() -> None:
     before = resource.getrusage(resource.RUSAGE_CHILDREN).ru_utime
     done = lint(text, process=True)
     assert resource.getrusage(resource.RUSAGE_CHILDREN).ru_utime - before < 90.0
-    assert done.returncode == 0, done.stderr
-    assert "120000 objects" in done.stderr
+    assert done.status == 0, done.err
+    assert "120000 objects" in done.err
 
 
 @pytest.mark.parametrize(
@@ -469,17 +467,17 @@ def test_ten_megabytes_of_objects_take_bounded_time_and_memory() -> None:
 )
 def test_a_wrong_call_is_one_line_and_status_2(arguments: list[str], message: str) -> None:
     done = dra(*arguments)
-    assert done.returncode == 2
-    assert done.stderr.count("\n") == 1
-    assert message in done.stderr
+    assert done.status == 2
+    assert done.err.count("\n") == 1
+    assert message in done.err
 
 
 def test_an_object_that_cannot_be_decoded_does_not_hide_the_others() -> None:
     bad = CLASS.replace("spec: {}", "spec: {selectors: 5}")
     done = lint("\n---\n".join([bad, CLASS.replace("name: gpu", "name: Gpu_1")]))
-    assert done.returncode == 1
-    assert "spec.selectors: must be a list, not the number 5 [Undecodable]" in done.stdout
-    assert "metadata.name" in done.stdout
+    assert done.status == 1
+    assert "spec.selectors: must be a list, not the number 5 [Undecodable]" in done.out
+    assert "metadata.name" in done.out
 
 
 def slice_(name: str, driver: str, devices: list[dict[str, Any]]) -> dict[str, Any]:
@@ -511,7 +509,7 @@ SELECTOR = "spec.devices.requests[0].exactly.selectors[0].cel.expression"
 
 def findings(*objects: dict[str, Any], arguments: tuple[str, ...] = ()) -> list[dict[str, str]]:
     done = lint(together(*objects), "-o", "json", *arguments)
-    found: list[dict[str, str]] = json.loads(done.stdout)["findings"]
+    found: list[dict[str, str]] = json.loads(done.out)["findings"]
     return found
 
 
@@ -522,14 +520,14 @@ def test_a_selector_that_fails_on_a_device_is_reported_with_device_and_hint() ->
     assert (found["object"], found["field"]) == ("ResourceClaim c", SELECTOR)
     for part in ("gpu.example.com/p/b", "no such key: model", "has(…)", "1 of 2 devices have"):
         assert part in found["message"]
-    assert lint(together(AB, claim(f"{OWN}.model == 'x'"))).returncode == 0
-    assert lint(together(AB, claim(f"{OWN}.nope == 'x'")), "--strict").returncode == 1
+    assert lint(together(AB, claim(f"{OWN}.model == 'x'"))).status == 0
+    assert lint(together(AB, claim(f"{OWN}.nope == 'x'")), "--strict").status == 1
 
 
 @pytest.mark.parametrize("guard", [f"'model' in {OWN}", f"has({OWN}.model)"])
 def test_a_guarded_selector_is_clean(guard: str) -> None:
     done = lint(together(AB, claim(f"{guard} && {OWN}.model == 'x'")), "--strict")
-    assert (done.stdout, done.returncode) == ("", 0)
+    assert (done.out, done.status) == ("", 0)
 
 
 def test_a_class_must_guard_for_its_driver() -> None:
@@ -581,8 +579,8 @@ def test_bad_expressions_are_errors(expression: str, kind: str, message: str) ->
         assert (found["level"], found["field"], found["type"]) == ("error", SELECTOR, kind)
         assert message in found["message"]
     done = lint(together(claim(expression)))
-    assert done.returncode == 1
-    assert done.stdout.count("\n") == 1
+    assert done.status == 1
+    assert done.out.count("\n") == 1
 
 
 @pytest.mark.parametrize(
@@ -722,8 +720,8 @@ def test_there_are_warnings_about_objects_without_defaults() -> None:
 )
 def test_objects_that_the_server_cannot_decode(data: dict[str, Any], place: str) -> None:
     done = lint(together(data))
-    assert done.returncode == 1
-    (line,) = done.stdout.splitlines()
+    assert done.status == 1
+    (line,) = done.out.splitlines()
     assert line.endswith("[Undecodable]")
     assert f": {place}: " in line
 
@@ -731,5 +729,5 @@ def test_objects_that_the_server_cannot_decode(data: dict[str, Any], place: str)
 def test_help_names_every_flag() -> None:
     done = dra("lint", "--help")
     for flag in ("--filename", "--kubernetes-version", "--feature-gates", "--output", "--strict"):
-        assert flag in done.stdout
-    assert "completion" in dra("--help").stdout.lower()
+        assert flag in done.out
+    assert "completion" in dra("--help").out.lower()

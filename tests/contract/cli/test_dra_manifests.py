@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from dra_cli.app import main as dra
 from dra_docs import links
 from dra_testing.programs import installed_package
+from dra_testing.programs.command_line import dra
 from testcluster.repository import REPOSITORY
 
 
@@ -26,7 +26,7 @@ def content(folder):
 @pytest.mark.slow
 def test_the_commands_of_the_manual_find_their_files_in_the_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    assert not dra(["manifests"])
+    assert dra("manifests").status == 0
     folder = tmp_path / "dragoman"
     assert content(folder / "manifests") == content(REPOSITORY / "manifests")
     assert not list(folder.rglob("__pycache__"))
@@ -43,7 +43,7 @@ def test_the_commands_of_the_manual_find_their_files_in_the_folder(tmp_path, mon
 
 @pytest.mark.slow
 def test_the_folder_offers_nothing_that_needs_a_checkout(tmp_path):
-    assert not dra(["manifests", str(tmp_path)])
+    assert dra("manifests", str(tmp_path)).status == 0
     assert [link for page in tmp_path.rglob("*.md") for link in links.broken(page, tmp_path)] == []
     assert "](docs/build/kopf.md" in (tmp_path / "README.md").read_text()
     offered = subprocess.check_output(["make", "help"], cwd=tmp_path, text=True)
@@ -56,28 +56,30 @@ def test_the_folder_offers_nothing_that_needs_a_checkout(tmp_path):
 
 
 @pytest.mark.parametrize("target", ["mine", "mine/Dockerfile"])
-def test_it_overwrites_nothing(target, tmp_path, capsys):
+def test_it_overwrites_nothing(target, tmp_path):
     (tmp_path / "mine").mkdir()
     (tmp_path / "mine" / "Dockerfile").write_text("mine")
-    assert dra(["manifests", str(tmp_path / target)]) == 2
-    assert "exists and is not empty; choose another DIRECTORY" in capsys.readouterr().err
+    done = dra("manifests", str(tmp_path / target))
+    assert done.status == 2
+    assert "exists and is not empty; choose another DIRECTORY" in done.err
     assert content(tmp_path) == {"mine/Dockerfile": (b"mine", False)}
 
 
-def test_a_full_disk_leaves_no_half_folder(tmp_path, monkeypatch, capsys):
+def test_a_full_disk_leaves_no_half_folder(tmp_path, monkeypatch):
     def write_bytes(path, _):
         if path.name == "values.yaml":
             raise OSError(errno.ENOSPC, "No space left on device", str(path))
 
     monkeypatch.setattr(Path, "write_bytes", write_bytes)
-    assert dra(["manifests", str(tmp_path)]) == 2
-    assert "values.yaml: No space left on device" in capsys.readouterr().err
+    done = dra("manifests", str(tmp_path))
+    assert done.status == 2
+    assert "values.yaml: No space left on device" in done.err
     assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.slow
 def test_a_wheel_writes_the_same_as_the_checkout_and_the_folder_can_be_installed(tmp_path):
-    assert not dra(["manifests", str(tmp_path / "first")])
+    assert dra("manifests", str(tmp_path / "first")).status == 0
     expected = content(tmp_path / "first")
     for name in ("cpus_driver/nri_pb2.py", ".gitignore", "Makefile", "tests/test_cpus.py"):
         assert f"examples/cpus/{name}" in expected

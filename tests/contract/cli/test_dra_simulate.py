@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from dra_cli.app import main
 from dra_sandbox.sandbox import Sandbox
 from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
 from dra_testing.driver.slice_watcher import declare_node_allocatable
 from dra_testing.objects import builders
+from dra_testing.programs import command_line
 from dra_testing.programs.command_line import write
 from testcluster.cluster import Cluster
 from testcluster.fixtures import unique_name
@@ -130,11 +130,10 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
 
 
 @pytest.fixture
-def dra(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> Dra:
+def dra(cluster: Cluster) -> Dra:
     def run(*words: object, status: int = 0) -> str:
-        found = main([*map(str, words), "--kubeconfig", str(cluster.kubeconfig)])
-        printed = capsys.readouterr()
-        assert found == status, printed
+        printed = command_line.dra(*words, "--kubeconfig", cluster.kubeconfig)
+        assert printed.status == status, printed
         return printed.out
 
     return run
@@ -279,7 +278,7 @@ def test_a_generated_name_and_an_empty_annotation_are_accepted(
     spec = pod_spec(from_template("t")) | ANYWHERE
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
     file = write(tmp_path / "w.yaml", template, pod)
-    assert main(["lint", str(file)]) == 0
+    assert command_line.dra("lint", str(file)).status == 0
     assert f"would run on {node}: " in dra("simulate", "-f", file)
 
     path = f"{RESOURCES}/namespaces/{harness.name}/resourceclaimtemplates"
@@ -291,7 +290,7 @@ def test_a_generated_name_and_an_empty_annotation_are_accepted(
 
 
 def test_a_snapshot_has_the_answers_of_the_cluster_and_no_secrets(
-    cluster: Cluster, dra: Dra, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    cluster: Cluster, dra: Dra, tmp_path: Path
 ) -> None:
     harness = Harness(cluster.api)
     workload = prepared(harness, "cpu")
@@ -321,8 +320,7 @@ def test_a_snapshot_has_the_answers_of_the_cluster_and_no_secrets(
         assert dra(*words, "-f", file) == dra(*words)
     lost = ("simulate", "--without", f"{harness.name}-n0")
     assert dra(*lost, "-f", file, status=1) == dra(*lost, status=1)
-    main(["doctor", "-f", str(file)])
-    printed = capsys.readouterr()
+    printed = command_line.dra("doctor", "-f", file)
     assert printed.out.startswith("Kubernetes 1.")
     assert printed.err == ""
     remove(harness)

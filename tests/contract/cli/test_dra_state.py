@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from dra_cli import app
 from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.prepared_claims import Node
 from dra_testing.programs.command_line import dra, write
@@ -33,13 +32,12 @@ def node(
 
 
 @pytest.fixture
-def run(node: Node, capsys: pytest.CaptureFixture[str]) -> Run:
+def run(node: Node) -> Run:
     """Runs a command of ``dra state``; returns its exit status and the lines of its output."""
 
     def run(command: str, *arguments: str) -> tuple[int, list[str]]:
         folders = [str(node.harness.plugin_dir), f"--cdi-dir={node.harness.cdi}"]
-        status = app.main(["state", command, *folders, *arguments])
-        output, errors = capsys.readouterr()
+        status, output, errors = dra("state", command, *folders, *arguments)
         return status, (output + errors).splitlines()
 
     return run
@@ -182,12 +180,13 @@ def test_the_cdi_folder_is_that_of_the_drivers_variable(
     node.start()
     assert node.prepare(node.claim("plain-0")) == ""
     monkeypatch.setenv("DRA_DRIVER_CDI_DIR", str(node.harness.cdi))
-    assert app.main(["state", "verify", str(node.harness.plugin_dir)]) == 0
+    assert dra("state", "verify", str(node.harness.plugin_dir)).status == 0
 
 
-def test_another_folder_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_another_folder_is_refused(tmp_path: Path) -> None:
     folder = tmp_path / "gpu.example.com"
     folder.mkdir()
-    assert app.main(["state", "verify", str(folder)]) == 2
-    assert "has no folder 'claims'; use the folder of a driver" in capsys.readouterr().err
+    done = dra("state", "verify", str(folder))
+    assert done.status == 2
+    assert "has no folder 'claims'; use the folder of a driver" in done.err
     assert list(folder.iterdir()) == []

@@ -2,8 +2,7 @@
 
 import pytest
 
-from dra_cli import app
-from dra_testing.programs.command_line import doctor
+from dra_testing.programs.command_line import doctor, dra
 from testcluster import kubeconfig
 from testcluster.api import Api
 
@@ -25,12 +24,11 @@ def pod(name, node="n1", **status):
 
 @pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("phase", ["Pending", "Running"])
-def test_the_pods_to_delete_are_named(embedded_api, tmp_path, capsys, phase):
+def test_the_pods_to_delete_are_named(embedded_api, tmp_path, phase):
     api, config = Api(embedded_api.url), kubeconfig.write(tmp_path / "config", embedded_api.url)
 
     def printed(*command):
-        app.main([*command, f"--kubeconfig={config}"])
-        return " ".join(capsys.readouterr().out.split())
+        return " ".join(dra(*command, f"--kubeconfig={config}").out.split())
 
     api.ok("POST", "/api/v1/nodes", {"metadata": {"name": "n1"}})
     waiting = {"reason": "CreateContainerConfigError", "message": MESSAGE}

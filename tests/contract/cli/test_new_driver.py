@@ -15,10 +15,10 @@ from unittest.mock import Mock
 import pytest
 import yaml
 
-from dra_cli.app import main as dra
 from dra_cli.outputs import install_origin
 from dra_core import __version__
 from dra_testing.objects import pods
+from dra_testing.programs.command_line import dra
 from testcluster import helm
 from testcluster.repository import REPOSITORY
 
@@ -87,7 +87,7 @@ def run(folder, *arguments):
 @pytest.fixture
 def project(tmp_path):
     arguments = ["my-chip", "--driver-name=chip.example.org", f"--directory={tmp_path / 'new'}"]
-    assert not dra(["new-driver", *arguments])
+    assert dra("new-driver", *arguments).status == 0
     return tmp_path / "new"
 
 
@@ -102,7 +102,7 @@ def test_the_project_has_its_names_everywhere(project, monkeypatch):
     assert not [name for name, text in files.items() if re.search("@[A-Z]", text)]
     monkeypatch.syspath_prepend(project)
     profile = "--profile=my_chip_driver:MyChipDriver"
-    assert dra(["lint", "--strict", str(project / "example.yaml"), profile]) == 0
+    assert dra("lint", "--strict", str(project / "example.yaml"), profile).status == 0
 
 
 def installed_from(monkeypatch, record):
@@ -156,11 +156,12 @@ def test_a_package_from_an_index_has_no_origin(monkeypatch):
         (None, "set origin in"),
     ],
 )
-def test_it_says_what_a_colleague_will_be_told(record, advice, tmp_path, monkeypatch, capsys):
+def test_it_says_what_a_colleague_will_be_told(record, advice, tmp_path, monkeypatch):
     installed_from(monkeypatch, record)
     monkeypatch.setattr("dra_cli.outputs.source_files.is_available", lambda: False)
-    assert not dra(["new-driver", "acme", f"--directory={tmp_path}"])
-    assert advice in capsys.readouterr().out
+    done = dra("new-driver", "acme", f"--directory={tmp_path}")
+    assert done.status == 0
+    assert advice in done.out
 
 
 def test_make_tells_of_another_version_and_a_clone_what_to_install(project, tmp_path):
@@ -197,12 +198,13 @@ def test_make_tells_of_another_version_and_a_clone_what_to_install(project, tmp_
         (["acme", "--directory=full/file/below"], "cannot write full/file/below"),
     ],
 )
-def test_it_refuses_and_writes_nothing(arguments, error, tmp_path, monkeypatch, capsys):
+def test_it_refuses_and_writes_nothing(arguments, error, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "full").mkdir()
     (tmp_path / "full" / "file").touch()
-    assert dra(["new-driver", *arguments]) == 2
-    assert error in capsys.readouterr().err
+    done = dra("new-driver", *arguments)
+    assert done.status == 2
+    assert error in done.err
     assert sorted(path.name for path in tmp_path.rglob("*")) == ["file", "full"]
 
 

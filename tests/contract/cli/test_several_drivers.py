@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import subprocess
-import sys
 from collections import Counter
 from typing import Any
 
@@ -14,6 +11,7 @@ from dra_sandbox.sandbox import Sandbox
 from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template
 from dra_testing.driver.node_folders import GO_DRIVER
 from dra_testing.objects.mistakes import Mistake
+from dra_testing.programs import command_line
 from dra_testing.programs.command_line import doctor
 from dra_testing.programs.program import Program
 from testcluster import build, fixtures
@@ -26,8 +24,10 @@ pytestmark = [pytest.mark.control_plane, pytest.mark.timeout(900)]
 
 
 def dra(cluster: Cluster, *arguments: str) -> Any:
-    command = [sys.executable, "-m", "dra_cli", *arguments, f"--kubeconfig={cluster.kubeconfig}"]
-    return json.loads(subprocess.check_output([*command, "-o", "json"]))
+    where = f"--kubeconfig={cluster.kubeconfig}"
+    done = command_line.dra(*arguments, where, "-o", "json", process=True)
+    assert done.status == 0, done.err
+    return done.json()
 
 
 def check_free_devices(cluster: Cluster, harness: Harness) -> Counter[str]:

@@ -7,9 +7,9 @@ import sys
 
 import pytest
 
-from dra_cli.app import main as dra
 from dra_cli.outputs import source_files
 from dra_testing.plugins import selection
+from dra_testing.programs.command_line import dra
 from testcluster import build
 from testcluster.repository import REPOSITORY
 
@@ -50,7 +50,7 @@ def test_its_other_tests_and_the_conformance_checks_pass(name):
 @each_example
 def test_its_boilerplate_is_that_of_a_new_project(name, tmp_path, monkeypatch):
     monkeypatch.setattr(source_files, "is_available", lambda: False)  # no folder dragoman
-    assert not dra(["new-driver", name, f"--directory={tmp_path}"])
+    assert dra("new-driver", name, f"--directory={tmp_path}").status == 0
     files = [path for path in tmp_path.rglob("*") if path.is_file() and path.name not in REWRITTEN]
     assert tmp_path / "Makefile" in files
     for file in files:
@@ -67,7 +67,7 @@ def test_it_imports_only_the_api(name):
 
 @each_example
 def test_its_pods_pass_lint(name):
-    assert dra(["lint", "--strict", str(EXAMPLES / name / "example.yaml")]) == 0
+    assert dra("lint", "--strict", str(EXAMPLES / name / "example.yaml")).status == 0
 
 
 def declarations(file):

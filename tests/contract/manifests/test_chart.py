@@ -3,8 +3,6 @@
 import json
 import os
 import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -16,6 +14,7 @@ from dra_driver.profiles.host import sets
 from dra_operator.process import config
 from dra_service.kube.client import ApiClient
 from dra_service.kube.leader_election import LeaseClient
+from dra_testing.programs.command_line import dra
 from testcluster import helm
 from testcluster.driver_image import IMAGE
 from testcluster.errors import ClusterError
@@ -237,8 +236,9 @@ def test_a_file_of_sets_means_the_same_as_values(tmp_path, file):
     path = tmp_path / "sets.yaml"
     path.write_text(json.dumps(file))
     found = objects(template(f"--values={path}"))
-    command = [sys.executable, "-m", "dra_cli", "host", "classes", "-f", str(path)]
-    printed = objects(subprocess.run(command, capture_output=True, text=True, check=True).stdout)
+    done = dra("host", "classes", "-f", path, process=True)
+    assert done.status == 0, done.err
+    printed = objects(done.out)
     classes = {key: item["spec"] for key, item in found.items() if key[0] == "DeviceClass"}
     assert classes == {key: item["spec"] for key, item in printed.items()}
     data = found.get(("ConfigMap", "dragoman-device-sets"), {}).get("data", {})

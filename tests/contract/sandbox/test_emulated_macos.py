@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from dra_cli.app import main as dra
+from dra_testing.programs.command_line import dra
 from testcluster.repository import REPOSITORY
 
 WITH_A_MOUNT = """
@@ -81,7 +81,7 @@ def test_a_program_that_exits_ends_the_demo_with_its_last_lines(on_macos):
 @pytest.mark.slow
 def test_a_new_driver_passes_and_no_check_of_mounts_does(on_macos, tmp_path):
     project = tmp_path / "acme"
-    assert not dra(["new-driver", "acme", f"--directory={project}"])
+    assert dra("new-driver", "acme", f"--directory={project}").status == 0
     (project / "tests" / "test_variant.py").write_text(WITH_A_MOUNT)
     printed = on_macos("pytest", "-qrs", "-k", "not Mounting or leaves_nothing", folder=project)
     assert "22 passed, 5 skipped" in printed

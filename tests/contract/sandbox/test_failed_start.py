@@ -7,18 +7,18 @@ import tempfile
 
 import pytest
 
-from dra_cli import app
 from dra_sandbox.sandbox import Sandbox, folder_of, remove
+from dra_testing.programs.command_line import dra
 
 
 @pytest.fixture
-def shell_after(capsys, short_path, monkeypatch):
+def shell_after(short_path, monkeypatch):
     """Runs a command that fails; returns KUBECONFIG and the node of a shell that evaluates it."""
     monkeypatch.setattr(tempfile, "tempdir", str(short_path))
 
     def evaluate(command):
-        assert app.main(command.split()) == 2
-        printed = capsys.readouterr()
+        printed = dra(*command.split())
+        assert printed.status == 2
         assert printed.err.startswith("dra: ")
         script = printed.out + 'echo "$KUBECONFIG" "$DRA_DRIVER_NODE_NAME"'
         variables = {"KUBECONFIG": "production"}

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from dra_cli.app import main as dra
 from dra_core.errors import InvalidValue
 from dra_sandbox import sandbox
 from dra_sandbox.sandbox import Sandbox, SandboxFailed, folder_of
+from dra_testing.programs.command_line import dra
 from testcluster.repository import REPOSITORY
 
 
@@ -31,21 +31,21 @@ def test_a_second_start_leaves_the_running_sandbox_alone(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("nodes", [["n"], []])
-def test_down_tells_a_shell_that_names_the_sandbox_how_to_leave_it(
-    nodes, short_path, monkeypatch, capsys
-):
+def test_down_tells_a_shell_that_names_the_sandbox_how_to_leave_it(nodes, short_path, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(short_path))
     with Sandbox.start("mine", nodes=nodes) as started:
         monkeypatch.setenv("KUBECONFIG", str(started.kubeconfig))
-        assert dra(["sandbox", "down", "--name=mine"]) == 0
-    assert "run: unset KUBECONFIG DRA_DRIVER_NODE_NAME " in capsys.readouterr().err
+        done = dra("sandbox", "down", "--name=mine")
+        assert done.status == 0
+    assert "run: unset KUBECONFIG DRA_DRIVER_NODE_NAME " in done.err
 
 
 @pytest.mark.parametrize(("name", "flags"), [("main", ""), ("mine", " --name mine")])
-def test_status_says_how_to_start_that_sandbox(name, flags, short_path, monkeypatch, capsys):
+def test_status_says_how_to_start_that_sandbox(name, flags, short_path, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(short_path))
-    assert dra(["sandbox", "status", f"--name={name}"]) == 1
-    assert capsys.readouterr().out.endswith(f"start it with: dra sandbox up{flags}\n")
+    done = dra("sandbox", "status", f"--name={name}")
+    assert done.status == 1
+    assert done.out.endswith(f"start it with: dra sandbox up{flags}\n")
 
 
 def test_without_a_dependency_it_says_how_to_install_it(monkeypatch: pytest.MonkeyPatch) -> None:

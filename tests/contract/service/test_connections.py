@@ -21,7 +21,6 @@ import aiohttp
 import pytest
 import yaml
 
-from dra_cli import app
 from dra_cli.commands.explain import explain
 from dra_cli.inputs.connection import connect
 from dra_cli.inputs.flag_syntax import for_click
@@ -32,6 +31,7 @@ from dra_service.kube.client import ApiClient
 from dra_service.kube.credentials import Credentials
 from dra_testing.api import proxies
 from dra_testing.api.fault_proxy import JsonHandler
+from dra_testing.programs.command_line import dra
 from testcluster import build, versions
 from testcluster.pki import Authority
 from testcluster.progress import Progress
@@ -224,10 +224,11 @@ def expected(case):
 
 @pytest.mark.parametrize("name", CASES)
 @pytest.mark.slow(keep=30)
-def test_dra(servers, arrange, capsys, name):
+def test_dra(servers, arrange, name):
     case = arrange(CASES[name])
-    assert app.main(["explain", "pod/x", *case.get("flags", ())]) == 1
-    said = capsys.readouterr().err
+    done = dra("explain", "pod/x", *case.get("flags", ()))
+    assert done.status == 1
+    said = done.err
     assert set(servers.seen) == expected(case), said
     assert case.get("says", "the role dra-explain") in said
     assert len(said.splitlines()) == 1
@@ -294,7 +295,7 @@ def test_a_token_of_a_plugin_is_used_until_it_expires(servers, arrange, seconds,
 def test_a_token_with_the_zero_time_of_go_never_expires(servers, arrange):
     arrange({"plugin": {"args": ["count", ', "expirationTimestamp": "0001-01-01T00:00:00Z"']}})
     servers.statuses[:] = [429] * 3
-    app.main(["explain", "pod/x"])
+    dra("explain", "pod/x")
     assert servers.seen == ["a token=1 ns-a"] * 4
 
 
@@ -338,7 +339,7 @@ def test_a_changed_file_of_the_authority_is_read_again(
 def test_dra_waits_when_the_server_asks_it_to(servers, arrange, busy, requests):
     arrange({})
     servers.statuses[:] = [429] * busy
-    app.main(["explain", "pod/x"])
+    dra("explain", "pod/x")
     assert len(servers.seen) == requests
 
 
@@ -352,11 +353,12 @@ def test_dra_waits_when_the_server_asks_it_to(servers, arrange, busy, requests):
         ("devices --token=", 200, "--token is empty"),
     ],
 )
-def test_a_failure_names_the_next_step(servers, arrange, capsys, *, command, status, advice):
+def test_a_failure_names_the_next_step(servers, arrange, *, command, status, advice):
     arrange({})
     servers.statuses[:] = [status] * 5
-    assert app.main(command.split()) == 1
-    assert advice in capsys.readouterr().err
+    done = dra(*command.split())
+    assert done.status == 1
+    assert advice in done.err
 
 
 def test_a_pod_uses_its_service_account(servers, arrange, monkeypatch, tmp_path):
@@ -368,7 +370,7 @@ def test_a_pod_uses_its_service_account(servers, arrange, monkeypatch, tmp_path)
     (tmp_path / "namespace").write_text("of-pod")
     for token in ("first", "renewed"):
         (tmp_path / "token").write_text(token)
-        app.main(["explain", "pod/x", "--request-timeout=5s"])
+        dra("explain", "pod/x", "--request-timeout=5s")
     assert servers.seen == [" token=first of-pod", " token=renewed of-pod"]
 
 

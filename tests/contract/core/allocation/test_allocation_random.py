@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
 import sys
 from collections import Counter
 from collections.abc import Iterator
@@ -25,6 +24,7 @@ from dra_core.schema.servers import Server
 from dra_testing.cel.go_oracle import Oracle
 from dra_testing.differential.random_clusters import RandomCluster, comparable, question
 from dra_testing.plugins.soak import FACTOR
+from dra_testing.programs.command_line import dra
 
 pytestmark = [pytest.mark.go, pytest.mark.soak]
 
@@ -68,11 +68,10 @@ def compared(cases: Any) -> Iterator[tuple[str, RandomCluster, str, Any]]:
 def test_the_batch_has_the_allocations_of_kubernetes(cases: Any) -> None:
     asked = list(compared(cases))
     text = "".join(json.dumps({"id": name, **line(c, node)}) + "\n" for name, c, node, _ in asked)
-    command = [sys.executable, "-m", "dra_cli", "simulate", "--batch", "-"]
-    done = subprocess.run(command, input=text, capture_output=True, text=True, check=False)
-    assert (done.returncode, done.stderr) == (0, "")
+    done = dra("simulate", "--batch", "-", stdin=text, process=True)
+    assert (done.status, done.err) == (0, "")
     for (name, _, _, answer), result in zip(
-        asked, map(json.loads, done.stdout.splitlines()), strict=True
+        asked, map(json.loads, done.out.splitlines()), strict=True
     ):
         ours = [
             comparable(claim["allocation"]) for claim in result["claims"] if "allocation" in claim

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 from unittest.mock import Mock
 
 import pytest
@@ -83,15 +81,10 @@ def wanting(amounts):
 
 
 def dra(*arguments, objects):
-    done = subprocess.run(
-        [sys.executable, "-m", "dra_cli", *arguments, "-f", "-"],
-        input=json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}),
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert "Traceback" not in done.stderr
-    return done.stdout + done.stderr
+    listed = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
+    done = command_line.dra(*arguments, "-f", "-", stdin=listed, process=True)
+    assert "Traceback" not in done.err
+    return done.out + done.err
 
 
 NO_LONGER_COSTLY = {

@@ -8,10 +8,10 @@ import shutil
 
 import pytest
 
-from dra_cli import app
 from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import VENDOR, AllocatedDevice
 from dra_testing.driver.prepared_claims import Node
+from dra_testing.programs.command_line import dra
 from testcluster.polling import wait_for
 from testcluster.repository import TEST_DATA
 
@@ -50,18 +50,18 @@ def prepare_as_1037c30(node, claim, device="part-half-0"):
 
 def state(node, command, *more):
     folders = str(node.harness.plugin_dir), f"--cdi-dir={node.harness.cdi}"
-    return app.main(["state", command, *folders, *more])
+    return dra("state", command, *folders, *more)
 
 
 @pytest.mark.parametrize("release", ["1037c30", "143b76f"])
-def test_claims_of_a_release_keep_their_devices(node, capsys, release):
+def test_claims_of_a_release_keep_their_devices(node, release):
     uids = install(node, release)
-    assert state(node, "inspect") == 0
-    listed = capsys.readouterr().out
+    status, listed, _ = state(node, "inspect")
+    assert status == 0
     devices = "plain-0", "plain-1", "plain-2", "part-half-0", "shared"
     assert all(word in listed for word in (*uids, *devices))
     if release == "143b76f":
-        assert state(node, "verify") == 0
+        assert state(node, "verify").status == 0
         (node.harness.folder / "hidden").write_text("part-half-0")  # published.json has it
 
     with node.outage() as proxy:
@@ -127,7 +127,7 @@ def test_claims_of_1037c30_get_records_and_a_deleted_one_is_reported(node):
 
 def test_a_claim_of_1037c30_can_be_forgotten_before_the_driver_starts(node):
     uid, *others = install(node, "1037c30")
-    assert state(node, "repair", f"--forget={uid}", "--yes") == 0
+    assert state(node, "repair", f"--forget={uid}", "--yes").status == 0
     assert node.files() == {node.harness.cdi_file(other).name for other in others}
 
 

@@ -1,14 +1,13 @@
 """A driver with a daemon for each claim has all of them prepared again when it starts."""
 
-import json
 import os
 import sys
 
 import pytest
 
-from dra_cli.app import main as dra
 from dra_testing.driver.node_folders import VENDOR, AllocatedDevice, open_barrier
 from dra_testing.driver.prepared_claims import Node
+from dra_testing.programs.command_line import dra
 from dra_testing.sample_drivers.vendor_driver import SECRET
 from testcluster.polling import wait_for
 
@@ -91,11 +90,10 @@ def warnings(node):
 
 
 @pytest.mark.slow
-def test_a_failure_is_reported_once_and_the_doctor_shows_it(node, capsys):
+def test_a_failure_is_reported_once_and_the_doctor_shows_it(node):
     def findings():
-        capsys.readouterr()
-        dra(["doctor", f"--kubeconfig={node.cluster.kubeconfig}", "-ojson"])
-        found = json.loads(capsys.readouterr().out)["findings"]
+        report = dra("doctor", f"--kubeconfig={node.cluster.kubeconfig}", "-ojson")
+        found = report.json()["findings"]
         return [item for item in found if item["code"] == "recovery-failed"]
 
     failing, healthy = prepared_earlier(node, "slow-0", "plain-0")

@@ -11,10 +11,10 @@ import signal
 
 import pytest
 
-from dra_cli import app
 from dra_testing.driver.node_folders import VENDOR, AllocatedDevice
 from dra_testing.driver.prepared_claims import Node, rewrite
 from dra_testing.driver.slice_watcher import slices_of
+from dra_testing.programs.command_line import dra
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.any_cluster
@@ -179,7 +179,7 @@ def test_a_driver_that_cannot_report_its_devices_overruns_nothing(node):
 
 
 @pytest.mark.parametrize("counters_in", ["the records", "published.json"])
-def test_dra_state_reports_claims_that_overrun_a_counter(node, capsys, counters_in):
+def test_dra_state_reports_claims_that_overrun_a_counter(node, counters_in):
     whole, half, plain = (node.claim(d) for d in ("part-whole", "part-half-0", "plain-0"))
     if counters_in == "published.json":
         node.register()
@@ -194,15 +194,16 @@ def test_dra_state_reports_claims_that_overrun_a_counter(node, capsys, counters_
     assert [node.unprepare(whole), node.prepare(half), node.prepare(plain)] == ["", "", ""]
     driver.kill()
     verify = ["state", "verify", str(node.harness.plugin_dir), f"--cdi-dir={node.harness.cdi}"]
-    assert app.main(verify) == 0
+    assert dra(*verify).status == 0
     for path, content in kept.items():
         path.write_bytes(content)
     for claim in (whole, half) if counters_in == "published.json" else ():
         as_first_records(node.harness.checkpoint(claim.uid))
 
-    assert app.main(verify) == 1
+    verified = dra(*verify)
 
-    lines = capsys.readouterr().out.splitlines()
+    assert verified.status == 1
+    lines = verified.out.splitlines()
     (line,) = [line for line in lines if half.uid in line]
     assert "needs 2 of counter 'slots'" in line
     assert f"default/{whole.name}" in line

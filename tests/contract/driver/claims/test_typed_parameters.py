@@ -7,13 +7,13 @@ from typing import Annotated, Literal
 import pytest
 import yaml
 
-from dra_cli.app import main as dra
 from dra_core.claims.configuration import read
 from dra_core.claims.parameter_shapes import shape_of
 from dra_core.errors import InvalidValue
 from dra_driver import api
 from dra_driver.process import config
 from dra_testing.driver.parameter_cases import CASES, Card, Mode, Pipe, Tcp, Typed, objects
+from dra_testing.programs.command_line import dra
 from testcluster.api import ApiError
 from testcluster.polling import wait_for
 
@@ -95,7 +95,7 @@ def test_a_driver_can_use_the_name_config_for_something_else():
 
 
 @pytest.mark.parametrize("by", ["policy", "profile"])
-def test_lint_finds_wrong_parameters(by, policy, tmp_path, capsys):
+def test_lint_finds_wrong_parameters(by, policy, tmp_path):
     items = [
         item | {"metadata": {"name": f"case-{number}"}}
         for number, (parameters, _) in enumerate(CASES)
@@ -105,19 +105,21 @@ def test_lint_finds_wrong_parameters(by, policy, tmp_path, capsys):
     file = tmp_path / "objects.yaml"
     file.write_text(yaml.safe_dump_all(items))
     source = str(policy) if by == "policy" else f"--profile={PROFILE}"
-    assert dra(["lint", str(file), source, "-o", "json"]) == 1
-    found = [f for f in json.loads(capsys.readouterr().out)["findings"] if f["level"] == "error"]
+    done = dra("lint", str(file), source, "-o", "json")
+    assert done.status == 1
+    found = [f for f in json.loads(done.out)["findings"] if f["level"] == "error"]
     assert {finding["type"] for finding in found} == {"InvalidParameters"}
     wrong = [f"case-{number}" for number, (_, error) in enumerate(CASES) if error] * 3
     assert sorted(finding["object"].split()[1] for finding in found) == sorted(wrong)
 
 
-def test_lint_reports_a_damaged_policy(policy, capsys):
+def test_lint_reports_a_damaged_policy(policy):
     first = next(yaml.safe_load_all(policy.read_text()))
     first["metadata"]["annotations"]["dragoman/parameters"] = '{"driver": "a", "shape": [1]}'
     policy.write_text(yaml.safe_dump(first))
-    assert dra(["lint", str(policy)]) == 1
-    assert "generate the policy again" in capsys.readouterr().out
+    done = dra("lint", str(policy))
+    assert done.status == 1
+    assert "generate the policy again" in done.out
 
 
 def test_the_policy_refuses_what_the_driver_refuses(control_plane, policy):

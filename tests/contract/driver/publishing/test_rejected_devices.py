@@ -4,10 +4,10 @@ import json
 
 import pytest
 
-from dra_cli import app
 from dra_sandbox import pytest_plugin
 from dra_testing.driver.node_folders import VENDOR_PROGRAM
 from dra_testing.objects import builders
+from dra_testing.programs import command_line
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.slow
@@ -24,7 +24,7 @@ def sandbox(request):
         yield sandbox
 
 
-def test_it_is_not_ready_and_the_commands_say_why(sandbox, start_driver, tmp_path, capsys):
+def test_it_is_not_ready_and_the_commands_say_why(sandbox, start_driver, tmp_path):
     def start(name, *devices):
         (tmp_path / name).write_text(json.dumps({"pools": [{"devices": devices}]}))
         folders = sandbox.node(NODE)
@@ -40,8 +40,8 @@ def test_it_is_not_ready_and_the_commands_say_why(sandbox, start_driver, tmp_pat
         return driver
 
     def dra(*words):
-        app.main([*words, *([] if "-f" in words else [f"--kubeconfig={sandbox.kubeconfig}"])])
-        return " ".join(capsys.readouterr().out.split())
+        cluster = [] if "-f" in words else [f"--kubeconfig={sandbox.kubeconfig}"]
+        return " ".join(command_line.dra(*words, *cluster).out.split())
 
     def is_rejected(driver):
         status, text = driver.get("/readyz")

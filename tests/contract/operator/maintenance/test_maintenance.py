@@ -137,7 +137,7 @@ class Admin(Harness):
         """With ``typed``, standard input is a terminal on which a user has typed this line."""
         arguments += (f"--kubeconfig={self.cluster.kubeconfig}",)
         if typed is None:
-            done = command_line.run(*arguments)
+            done = command_line.dra(*arguments)
         else:
             command = [sys.executable, "-m", "dra_cli", *arguments]
             with contextlib.ExitStack() as stack:
@@ -145,11 +145,12 @@ class Admin(Harness):
                 stack.callback(os.close, keyboard)
                 stack.callback(os.close, stdin)
                 os.write(keyboard, f"{typed}\n".encode())
-                done = subprocess.run(
+                ended = subprocess.run(
                     command, stdin=stdin, capture_output=True, text=True, timeout=240, check=False
                 )
-        assert done.returncode == status, done.stdout + done.stderr
-        return done.stdout + done.stderr
+            done = command_line.Result(ended.returncode, ended.stdout, ended.stderr)
+        assert done.status == status, done.out + done.err
+        return done.out + done.err
 
     def bare_pod(self, name: str) -> None:
         claim = from_template(self.template(name, self.request()))

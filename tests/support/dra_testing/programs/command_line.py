@@ -1,4 +1,4 @@
-"""Runs ``dra`` in the process of the test, which is many times quicker than starting it."""
+"""Runs ``dra``, and writes the files that it reads."""
 
 from __future__ import annotations
 
@@ -30,25 +30,21 @@ class Result(NamedTuple):
         return json.loads(self.out)
 
 
-def dra(*arguments: object, stdin: str | bytes = b"") -> Result:
+def dra(*arguments: object, stdin: str | bytes = b"", process: bool = False) -> Result:
+    """Runs ``dra`` in the process of the test, which is many times quicker than starting it.
+
+    With ``process`` it starts the program, as a test of limits of time or memory has to.
+    """
+    words = [str(argument) for argument in arguments]
+    if process:
+        command = [sys.executable, "-m", "dra_cli", *words]
+        done = subprocess.run(command, input=_bytes(stdin), capture_output=True, check=False)
+        return Result(done.returncode, done.stdout.decode(), done.stderr.decode())
     buffers = io.BytesIO(_bytes(stdin)), io.BytesIO(), io.BytesIO()
     given, out, err = (io.TextIOWrapper(item, "utf-8", write_through=True) for item in buffers)
     with mock.patch.multiple(sys, stdin=given, stdout=out, stderr=err):
-        status = app.main(list(map(str, arguments)))
+        status = app.main(words)
     return Result(status, buffers[1].getvalue().decode(), buffers[2].getvalue().decode())
-
-
-def run(
-    *arguments: str, stdin: str | bytes = b"", process: bool = False
-) -> subprocess.CompletedProcess[str]:
-    """Like :func:`dra`. With ``process`` it starts the program, as for limits of time or memory."""
-    if not process:
-        return subprocess.CompletedProcess(arguments, *dra(*arguments, stdin=stdin))
-    command = [sys.executable, "-m", "dra_cli", *arguments]
-    done = subprocess.run(command, input=_bytes(stdin), capture_output=True, check=False)
-    return subprocess.CompletedProcess(
-        arguments, done.returncode, done.stdout.decode(), done.stderr.decode()
-    )
 
 
 def doctor(kubeconfig: Path, about: str = "") -> Result:

@@ -7,9 +7,7 @@ The collector is that of the reference; this module adds aliases, signatures and
 
 from __future__ import annotations
 
-import contextlib
 import inspect
-import io
 import json
 import pkgutil
 import sys
@@ -25,6 +23,7 @@ from dra_cli import app
 from dra_docs import surface
 from dra_testing.api import embedded_api
 from dra_testing.objects.mistakes import mistakes
+from dra_testing.programs.command_line import dra
 from testcluster import kubeconfig
 from testcluster.repository import REPOSITORY, TEST_DATA
 
@@ -159,13 +158,6 @@ def _programs() -> Entries:
         yield f"codes {command}", [code.code for code in codes]
 
 
-def _dra(*arguments: object) -> str:
-    with io.TextIOWrapper(io.BytesIO(), "utf-8", write_through=True) as output:
-        with contextlib.redirect_stdout(output), contextlib.redirect_stderr(io.StringIO()):
-            app.main(list(map(str, arguments)))
-        return output.buffer.getvalue().decode()
-
-
 def _keys(value: object, prefix: str = "") -> Iterator[str]:
     for item in value if isinstance(value, list) else [value]:
         for key, inner in item.items() if isinstance(item, dict) else ():
@@ -190,15 +182,15 @@ def _json() -> Entries:
             ("cel", "--derived", "1", "-f", devices),
             *(("cel", expression, "-f", devices) for expression in expressions),
         ]:
-            yield f"json dra {command}", [*_keys(json.loads(_dra(command, *more, "-o", "json")))]
+            yield f"json dra {command}", [*_keys(dra(command, *more, "-o", "json").json())]
         asked = [{"id": 1, "expression": text, "device": {}} for text in expressions]
         file.write_text("\n".join(map(json.dumps, [*asked, asked[0] | {"kind": "derived"}, []])))
-        answers = map(json.loads, _dra("cel", "--batch", file).splitlines())
+        answers = map(json.loads, dra("cel", "--batch", file).out.splitlines())
         yield "json dra cel --batch", [*_keys([*answers])]
         for mistake in {m.row["code"]: m for m in reversed(mistakes().values())}.values():
             items = [*mistake.cluster(), mistake.claim(), mistake.pod()]
             file.write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
-            yield from _explained(json.loads(_dra("explain", "pod", "mine", "-f", file, "-ojson")))
+            yield from _explained(dra("explain", "pod", "mine", "-f", file, "-ojson").json())
 
 
 def _explained(finding: dict) -> Entries:

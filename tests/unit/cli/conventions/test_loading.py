@@ -10,7 +10,6 @@ import tracemalloc
 import pytest
 import yaml
 
-from dra_cli import app
 from dra_cli.inputs import documents
 from dra_core import input_limits, wire
 from dra_core.allocation.allocator.published import PublishedSlice
@@ -79,11 +78,12 @@ def test_a_file_without_selectors_needs_neither_client_nor_parser(command):
 
 
 @pytest.mark.parametrize("command", READERS)
-def test_all_commands_have_the_same_limits(command, tmp_path, monkeypatch, capsys):
+def test_all_commands_have_the_same_limits(command, tmp_path, monkeypatch):
     def error(text):
         (tmp_path / "a.yaml").write_text(text)
-        assert app.main([*command.split(), "-f", str(tmp_path / "a.yaml")]) in (1, 2)
-        return capsys.readouterr().err
+        done = dra(*command.split(), "-f", tmp_path / "a.yaml")
+        assert done.status in (1, 2)
+        return done.err
 
     monkeypatch.setattr(input_limits, "MAX_SIZE", 2**20)
     monkeypatch.setattr(input_limits, "MAX_VALUES", 1000)
@@ -95,10 +95,11 @@ def test_all_commands_have_the_same_limits(command, tmp_path, monkeypatch, capsy
 
 
 @pytest.mark.slow
-def test_lint_takes_a_file_as_large_as_the_dump_of_5000_nodes(tmp_path, capsys):
+def test_lint_takes_a_file_as_large_as_the_dump_of_5000_nodes(tmp_path):
     (tmp_path / "a.json").write_text(json.dumps(yaml.safe_load(CLASS)) + " " * 72 * 10**6)
-    assert app.main(["lint", str(tmp_path / "a.json")]) == 0
-    assert "0 errors" in capsys.readouterr().err
+    done = dra("lint", str(tmp_path / "a.json"))
+    assert done.status == 0
+    assert "0 errors" in done.err
 
 
 @pytest.mark.parametrize("alias", ["", "b: &b 1\nc: *b\n"])

@@ -100,10 +100,9 @@ def test_no_input_is_no_success(tmp_path, monkeypatch, command, content):
 
 @pytest.mark.parametrize("content", [(CASES / "empty.yaml").read_text(), "Error: no chart\n"])
 def test_a_failed_program_before_the_pipe_is_no_success(content):
-    command = [sys.executable, "-m", "dra_cli", "lint", "-"]
-    done = subprocess.run(command, input=content, capture_output=True, text=True, check=False)
-    assert done.returncode == 2
-    assert done.stderr.startswith("dra: standard input: no objects")
+    done = dra("lint", "-", stdin=content, process=True)
+    assert done.status == 2
+    assert done.err.startswith("dra: standard input: no objects")
 
 
 @pytest.mark.parametrize("words", [[], ["host"], ["state"], ["sandbox"]])

@@ -7,7 +7,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from dra_cli import app
 from dra_cli.inputs.named_devices import NamedDevices
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import InvalidValue
@@ -15,6 +14,7 @@ from dra_core.model.claims import AllocationResult
 from dra_core.model.health import UnhealthyResource
 from dra_core.wire import reduced
 from dra_operator.cache.cluster import ClusterCache
+from dra_testing.programs.command_line import dra
 
 NVIDIA, V1 = "gpu.nvidia.com", "resource.k8s.io/v1"
 RESULTS = [
@@ -73,12 +73,10 @@ def dump(folder, phase, *devices):
 
 
 @pytest.mark.parametrize("command", [["devices"], ["doctor"], ["explain", "pod", "train"]])
-def test_each_command_shows_it_and_does_not_guess(tmp_path, capsys, command):
+def test_each_command_shows_it_and_does_not_guess(tmp_path, command):
     def lines(phase, *devices):
-        app.main([*command, "-f", dump(tmp_path, phase, *devices)])
-        return [
-            line for line in capsys.readouterr().out.splitlines() if "Unhealthy: xid 79" in line
-        ]
+        done = dra(*command, "-f", dump(tmp_path, phase, *devices))
+        return [line for line in done.out.splitlines() if "Unhealthy: xid 79" in line]
 
     (line,) = lines("Running", "gpu-1")
     assert "gpu-1" in line
@@ -98,7 +96,7 @@ def test_each_command_shows_it_and_does_not_guess(tmp_path, capsys, command):
         ({"a": ["a.io/gpu=common"], "b": ["a.io/gpu=common"]}, []),
     ],
 )
-def test_a_kubelet_may_list_all_devices_under_each_request(tmp_path, capsys, listed, blamed):
+def test_a_kubelet_may_list_all_devices_under_each_request(tmp_path, listed, blamed):
     """The last device in each list is Unhealthy."""
     path = Path(dump(tmp_path, "Running", "gpu-0", "gpu-1"))
     _, claim, pod = (content := json.loads(path.read_text()))["items"]
@@ -114,8 +112,8 @@ def test_a_kubelet_may_list_all_devices_under_each_request(tmp_path, capsys, lis
         for request, ids in listed.items()
     ]
     path.write_text(json.dumps(content))
-    app.main(["doctor", "-f", str(path)])
-    assert re.findall(r"device \S+/(gpu-\d): is used", capsys.readouterr().out) == blamed
+    done = dra("doctor", "-f", path)
+    assert re.findall(r"device \S+/(gpu-\d): is used", done.out) == blamed
     cache = ClusterCache(Mock())
     owner = {"apiVersion": "v1", "kind": "Pod", "name": "train", "uid": "u", "controller": True}
     claim["metadata"] |= {"uid": "c", "namespace": "d", "ownerReferences": [owner]}

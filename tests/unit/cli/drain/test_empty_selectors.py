@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dra_cli import app
+from dra_testing.programs.command_line import dra
 
 
 @pytest.mark.parametrize(
@@ -18,8 +18,7 @@ from dra_cli import app
         (["undrain", "--name=a"], "driver"),
     ],
 )
-def test_an_empty_flag_is_refused(
-    command: list[str], flag: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert app.main([*command, f"--{flag}", "", f"--kubeconfig={tmp_path}/none"]) == 2
-    assert f"--{flag} is empty" in capsys.readouterr().err
+def test_an_empty_flag_is_refused(command: list[str], flag: str, tmp_path: Path) -> None:
+    done = dra(*command, f"--{flag}", "", f"--kubeconfig={tmp_path}/none")
+    assert done.status == 2
+    assert f"--{flag} is empty" in done.err

@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from dra_cli import app
 from dra_cli.commands import drain_setup, undrain_progress
 from dra_core.control.maintenance import KIND, PATH, TAINT_KEY
 from dra_service.kube.credentials import Credentials
@@ -77,17 +76,18 @@ def test_it_gives_up_only_after_90_seconds_without_progress(
     collector = SlowCollector(stuck)
     monkeypatch.setattr(drain_setup, "connect", lambda _: (collector, "default"))
     monkeypatch.setattr(undrain_progress, "time", collector)
-    assert (app.main(["undrain", "--name=all"]), collector.now) == (status, seconds)
+    assert (dra("undrain", "--name=all").status, collector.now) == (status, seconds)
 
 
-def test_a_finalizer_is_named_at_once_and_at_the_end(monkeypatch, capsys):
+def test_a_finalizer_is_named_at_once_and_at_the_end(monkeypatch):
     collector = SlowCollector(RULES)
     monkeypatch.setitem(MAINTENANCE["metadata"], "finalizers", ["example.com/audit"])
     monkeypatch.setitem(MAINTENANCE["metadata"], "deletionTimestamp", "2026-01-01T00:00:00Z")
     monkeypatch.setattr(drain_setup, "connect", lambda _: (collector, "default"))
     monkeypatch.setattr(undrain_progress, "time", collector)
-    assert app.main(["undrain", "--name=all"]) == 1
-    printed = capsys.readouterr().err
+    done = dra("undrain", "--name=all")
+    assert done.status == 1
+    printed = done.err
     assert printed.count("until the finalizer example.com/audit is removed") == 2
     assert "kube-controller-manager" not in printed
 

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 import yaml
 
-from dra_cli.app import main
 from dra_core.allocation.explaining.request_trials import similar_classes
+from dra_testing.programs.command_line import dra
 from testcluster.repository import TEST_DATA
 
 DATA = TEST_DATA / "explain"
@@ -67,8 +67,8 @@ ANSWERS: dict[str, tuple[list[str], list[str]]] = {
 class Case:
     """The objects of a file in tests/data/explain, to be changed before they are explained."""
 
-    def __init__(self, folder: Path, capture: pytest.CaptureFixture[str]) -> None:
-        self._file, self._capture = folder / "objects.json", capture
+    def __init__(self, folder: Path) -> None:
+        self._file = folder / "objects.json"
         self.objects: list[Any] = []
 
     def load(self, name: str) -> None:
@@ -83,32 +83,33 @@ class Case:
 
     def explain(self, *words: str, status: int = 0) -> str:
         self._file.write_text(json.dumps({"kind": "List", "items": self.objects}))
-        assert main(["explain", *words, "-f", str(self._file)]) == status
-        printed = self._capture.readouterr()
+        printed = dra("explain", *words, "-f", self._file)
+        assert printed.status == status
         return printed.err if status else printed.out
 
 
 @pytest.fixture
-def case(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Case:
-    return Case(tmp_path, capsys)
+def case(tmp_path: Path) -> Case:
+    return Case(tmp_path)
 
 
 @pytest.mark.parametrize("name", sorted(path.name for path in DATA.iterdir()))
-def test_the_true_cause_is_named(name: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["explain", "pod", "p", "-n", "team", "-f", str(DATA / name)]) == 0
-    text = "".join(capsys.readouterr())
+def test_the_true_cause_is_named(name: str) -> None:
+    done = dra("explain", "pod", "p", "-n", "team", "-f", str(DATA / name))
+    assert done.status == 0
+    text = done.out + done.err
     says, never = ANSWERS[name]
     assert [part for part in says if part not in text] == [], text
     assert [part for part in never if part in text] == [], text
 
 
-def test_doctor_finds_no_fault_in_a_hidden_device_and_nothing_without_devices(
-    capsys: pytest.CaptureFixture[str],
-) -> None:
-    assert main(["doctor", "-f", str(DATA / "nic-leaves-slice-while-used.yaml")]) == 0
-    assert capsys.readouterr().out.startswith("no problems; -o json lists 1 note")
-    assert main(["doctor", "-f", str(DATA / "cluster-info-dump")]) == 2
-    assert "nothing can be told" in capsys.readouterr().err
+def test_doctor_finds_no_fault_in_a_hidden_device_and_nothing_without_devices() -> None:
+    done = dra("doctor", "-f", str(DATA / "nic-leaves-slice-while-used.yaml"))
+    assert done.status == 0
+    assert done.out.startswith("no problems; -o json lists 1 note")
+    done = dra("doctor", "-f", str(DATA / "cluster-info-dump"))
+    assert done.status == 2
+    assert "nothing can be told" in done.err
 
 
 def test_since_1_38_an_incomplete_pool_rules_out_its_node_alone(case: Case) -> None:

@@ -5,9 +5,9 @@ import textwrap
 import pytest
 import yaml
 
-from dra_cli import app
 from dra_testing.host.host_driver import Host
 from dra_testing.host.host_tree import HostTree
+from dra_testing.programs.command_line import dra
 from testcluster.repository import TEST_DATA
 
 _, *PLUGINS = (TEST_DATA / "driver/generic-device-plugin.yaml").read_text().split("---  # ")
@@ -23,16 +23,15 @@ def host(tmp_path):
 
 
 @pytest.fixture
-def convert(host, tmp_path, capsys):
+def convert(host, tmp_path):
     def run(text, *options):
         """Returns the status, the remarks, and the nodes that each resource gives."""
         (file := tmp_path / "input.yaml").write_text(textwrap.dedent(text))
-        capsys.readouterr()
-        status = app.main(["host", "convert", str(file), *options])
-        printed, remarks = capsys.readouterr()
+        status, printed, remarks = dra("host", "convert", file, *options)
         host.configure(printed)
-        assert app.main(["host", "classes", "-f", str(host.config)]) == 0
-        classes = [item["spec"] for item in yaml.safe_load_all(capsys.readouterr().out)]
+        done = dra("host", "classes", "-f", str(host.config))
+        assert done.status == 0
+        classes = [item["spec"] for item in yaml.safe_load_all(done.out)]
         nodes = host.nodes()
         published = host.pool().devices
         return (
@@ -204,10 +203,11 @@ def test_the_permitted_host_devices_of_kubevirt(host, convert):
 
 
 @pytest.mark.parametrize("text", ["", "kind: Pod", "a: {", "a: &a [*a]"])
-def test_a_file_without_a_configuration_is_an_error(tmp_path, capsys, text):
+def test_a_file_without_a_configuration_is_an_error(tmp_path, text):
     (file := tmp_path / "input.yaml").write_text(text)
-    assert app.main(["host", "convert", str(file)]) == 2
-    assert not capsys.readouterr().out
+    done = dra("host", "convert", str(file))
+    assert done.status == 2
+    assert not done.out
 
 
 def plugin_with(kind="DaemonSet", **spec):
@@ -244,11 +244,12 @@ def test_a_limit_to_some_nodes_is_not_dropped_in_silence(convert, limit):
     assert "see docs/use/host-recipes.md#offer-a-set-on-some-nodes-only" in remarks
 
 
-def test_intels_plugin_is_pointed_to_its_recipe(tmp_path, capsys):
+def test_intels_plugin_is_pointed_to_its_recipe(tmp_path):
     file = tmp_path / "plugin.yaml"
     file.write_text("{kind: GpuDevicePlugin, spec: {sharedDevNum: 5}}")
-    assert app.main(["host", "convert", str(file)]) == 2
-    assert "Intel's GPU plugin, see docs/use/host-recipes.md" in capsys.readouterr().err
+    done = dra("host", "convert", str(file))
+    assert done.status == 2
+    assert "Intel's GPU plugin, see docs/use/host-recipes.md" in done.err
 
 
 def test_the_system_and_the_selector_of_a_user_are_no_limit(convert):

@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from dra_cli.app import main
 from dra_core.allocation.allocator.search import Answer, allocate
 from dra_core.allocation.explaining import scheduler_timeout
 from dra_core.allocation.reasons import SearchStopped
@@ -16,6 +15,7 @@ from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.wire import claim_from_json
 from dra_testing.differential.random_clusters import GPU, resource
 from dra_testing.objects.hard_claims import HARD, ORDINARY, aligned, devices, line, request
+from dra_testing.programs.command_line import dra
 
 
 def search(asked: Any, limit: int) -> Answer:
@@ -48,24 +48,25 @@ def test_the_limit_of_the_search_and_that_of_the_scheduler() -> None:
 
 
 class Simulator:
-    def __init__(self, folder: Path, capture: pytest.CaptureFixture[str]) -> None:
-        self._file, self._capture = folder / "input.json", capture
+    def __init__(self, folder: Path) -> None:
+        self._file = folder / "input.json"
 
     def batch(self, *lines: Any, options: tuple[str, ...] = (), status: int = 0) -> list[Any]:
         self._file.write_text("\n".join(x if isinstance(x, str) else json.dumps(x) for x in lines))
-        assert main(["simulate", "--batch", str(self._file), *options]) == status
-        return list(map(json.loads, self._capture.readouterr().out.splitlines()))
+        printed = dra("simulate", "--batch", self._file, *options)
+        assert printed.status == status
+        return list(map(json.loads, printed.out.splitlines()))
 
     def run(self, objects: list[Any], *words: str, status: int = 0) -> list[str]:
         self._file.write_text(json.dumps({"kind": "List", "items": objects}))
-        assert main(["simulate", "-f", str(self._file), *words]) == status
-        printed = self._capture.readouterr()
+        printed = dra("simulate", "-f", self._file, *words)
+        assert printed.status == status
         return (printed.err if status == 2 else printed.out).splitlines()
 
 
 @pytest.fixture
-def simulate(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Simulator:
-    return Simulator(tmp_path, capsys)
+def simulate(tmp_path: Path) -> Simulator:
+    return Simulator(tmp_path)
 
 
 def test_a_batch_has_an_allocation_nothing_or_an_error(simulate: Simulator) -> None:
@@ -188,12 +189,12 @@ def test_without_a_node_or_device_its_pods_look_for_another(simulate: Simulator)
     assert "no workload" in simulate.run(objects, status=2)[-1]
 
 
-def test_a_misspelt_field_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_misspelt_field_is_named(tmp_path: Path) -> None:
     asked = {"name": "gpu", "exactly": {"deviceClassName": GPU, "cuont": 2}}
     claim = resource("ResourceClaim", "two", {"devices": {"requests": [asked]}})
     spec = {"containers": [{"name": "main", "image": "busybox"}]}
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": spec}
     objects = [*ORDINARY["1 of 8 GPUs"][0]["objects"], claim, pod]
     (tmp_path / "a.json").write_text(json.dumps({"kind": "List", "items": objects}))
-    main(["simulate", "-f", str(tmp_path / "a.json")])
-    assert "ResourceClaim two: spec.devices.requests[0].exactly.cuont" in capsys.readouterr().err
+    done = dra("simulate", "-f", tmp_path / "a.json")
+    assert "ResourceClaim two: spec.devices.requests[0].exactly.cuont" in done.err

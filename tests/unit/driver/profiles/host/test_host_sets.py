@@ -5,12 +5,12 @@ import re
 
 import pytest
 
-from dra_cli import app
 from dra_core.errors import DraError, InvalidValue, PreparationFailed
 from dra_core.model.claims import ClaimReference
 from dra_driver.profiles.host import sets
 from dra_testing.host.host_driver import Host
 from dra_testing.host.host_tree import HostTree
+from dra_testing.programs.command_line import dra
 from testcluster.repository import REPOSITORY
 
 
@@ -111,11 +111,12 @@ def test_what_the_plugin_accepts_is_accepted(host):
     assert pool.devices[2].capacity["shares"].value.value() == 65535
 
 
-def test_a_set_that_finds_nothing_says_so(tmp_path, capsys):
+def test_a_set_that_finds_nothing_says_so(tmp_path):
     file = tmp_path / "sets.yaml"
     file.write_text("sets: {zigbee: {nodes: [/dev/ttyUBS0]}, b: {usb: [{vendor: 'fffe'}]}}")
-    assert app.main(["host", "list", "-f", str(file)]) == 0
-    assert capsys.readouterr().err.splitlines() == [
+    done = dra("host", "list", "-f", str(file))
+    assert done.status == 0
+    assert done.err.splitlines() == [
         "zigbee: nothing matches /dev/ttyUBS0",
         "b: nothing matches usb vendor=fffe",
     ]
