@@ -11,7 +11,6 @@ from dra_testing.driver.node_folders import GPU
 from dra_testing.driver.slice_watcher import slices_of
 from dra_testing.e2e import advice
 from dra_testing.e2e.advice import TIMEOUT, Deployment, Doctor, shell, user_of
-from dra_testing.e2e.namespace import Namespace
 from dra_testing.objects.builders import (
     claim,
     device_class,
@@ -73,11 +72,6 @@ def driver(cluster, start_driver):
     driver.start()
     with advice.healthy_pod(cluster, claim("healthy", gpu(0))):
         yield driver
-
-
-@pytest.fixture
-def team(cluster):
-    return Namespace(cluster, "team")
 
 
 def gpu(*indexes, driver=GPU):

@@ -9,7 +9,6 @@ import pytest
 from dra_testing.driver.slice_watcher import slices_of
 from dra_testing.e2e import advice
 from dra_testing.e2e.advice import TIMEOUT, Deployment, Doctor, shell
-from dra_testing.e2e.namespace import Namespace
 from dra_testing.host.device_plugin import DevicePlugin
 from dra_testing.objects.builders import claim, device_class, request, resource_slice, template
 from dra_testing.objects.pods import sleeping_pod
@@ -60,11 +59,6 @@ raise SystemExit(api.main(profiles={"cards": Cards}))
 def cluster(pytestconfig):
     with running(pytestconfig, node=True, gates="none", device_plugins=True) as cluster:
         yield cluster
-
-
-@pytest.fixture
-def team(cluster):
-    return Namespace(cluster, "team")
 
 
 @pytest.fixture

@@ -11,22 +11,12 @@ from dra_testing.e2e.advice import TIMEOUT, healthy_pod, shell
 from dra_testing.objects.builders import claim, request
 from dra_testing.objects.pods import IMAGE
 from testcluster import helm
-from testcluster.driver_image import ensure_driver_image
-from testcluster.fixtures import running
 from testcluster.polling import wait_for
 
 pytestmark = [pytest.mark.node, pytest.mark.timeout(600)]
 
 ADMISSION = "/apis/admissionregistration.k8s.io/v1"
 CONTAINER = {"name": "main", "image": IMAGE, "command": ["true"]}
-
-
-@pytest.fixture
-def cluster(pytestconfig):
-    image = ensure_driver_image()
-    with running(pytestconfig, node=True) as cluster:
-        cluster.node.import_image(image)
-        yield cluster
 
 
 def demand_labels(cluster, exemptions):

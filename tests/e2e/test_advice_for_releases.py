@@ -9,7 +9,6 @@ from dra_testing.driver.node_folders import GPU
 from dra_testing.driver.slice_watcher import slices_of
 from dra_testing.e2e import advice
 from dra_testing.e2e.advice import TIMEOUT, Deployment, Doctor, healthy_pod, shell
-from dra_testing.e2e.namespace import Namespace
 from dra_testing.host.device_plugin import DevicePlugin
 from dra_testing.objects.builders import claim, request, resource, template
 from dra_testing.objects.pods import sleeping_pod
@@ -41,11 +40,6 @@ def cluster(pytestconfig):
     with running(pytestconfig, node=True, gates="none", device_plugins=True) as cluster:
         cluster.node.import_image(image)
         yield cluster
-
-
-@pytest.fixture
-def team(cluster):
-    return Namespace(cluster, "team")
 
 
 def pod_of_another_release(cluster, namespace="gpus"):

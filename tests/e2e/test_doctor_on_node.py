@@ -7,20 +7,10 @@ from dra_testing.objects.builders import claim, request
 from dra_testing.objects.pods import sleeping_pod
 from dra_testing.programs import command_line
 from testcluster import helm
-from testcluster.driver_image import ensure_driver_image
-from testcluster.fixtures import running
 from testcluster.installation import NAMESPACE
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.node
-
-
-@pytest.fixture
-def cluster(pytestconfig):
-    image = ensure_driver_image()
-    with running(pytestconfig, node=True) as cluster:
-        cluster.node.import_image(image)
-        yield cluster
 
 
 def test_doctor_finds_a_wrong_cdi_directory_and_an_operator_that_is_scaled_down(cluster):

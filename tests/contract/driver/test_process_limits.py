@@ -24,11 +24,6 @@ Start = Callable[..., Program]
 
 
 @pytest.fixture
-def harness(short_path: Path) -> DriverHarness:
-    return DriverHarness(short_path)
-
-
-@pytest.fixture
 def user(harness: DriverHarness) -> User:
     return User(harness.folder, harness.credentials)
 

@@ -12,8 +12,6 @@ from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
 from dra_testing.operator.faulty_operator import (
     BUSY,
     LONG,
-    FaultyOperator,
-    control_plane,
     error_event,
     list_of,
     watch_of,
@@ -24,18 +22,6 @@ from testcluster.polling import wait_for
 pytestmark = pytest.mark.control_plane
 
 REPAIRS = "/api/v1/namespaces/dragoman-repair"
-
-
-@pytest.fixture(scope="module")
-def cluster(pytestconfig):
-    with control_plane(pytestconfig) as made:
-        yield made
-
-
-@pytest.fixture
-def harness(cluster, tmp_path):
-    with contextlib.closing(FaultyOperator(cluster, tmp_path)) as made:
-        yield made
 
 
 @pytest.mark.any_cluster

@@ -1,11 +1,10 @@
 """What the operator's process gets from its node: memory, and a clock."""
 
-import contextlib
 import sys
 
 import pytest
 
-from dra_testing.operator.faulty_operator import LONG, FaultyOperator, control_plane, watch_of
+from dra_testing.operator.faulty_operator import LONG, watch_of
 from dra_testing.programs import process_figures
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster, pytest.mark.slow]
@@ -18,18 +17,6 @@ ahead = dt.timedelta(seconds=int(sys.argv[1]))
 manager._Clock.now = lambda _: dt.datetime.now(dt.UTC) + ahead
 sys.exit(app.main(sys.argv[sys.argv.index("dra_operator") + 1 :]))
 """
-
-
-@pytest.fixture(scope="module")
-def cluster(pytestconfig):
-    with control_plane(pytestconfig) as made:
-        yield made
-
-
-@pytest.fixture
-def harness(cluster, tmp_path):
-    with contextlib.closing(FaultyOperator(cluster, tmp_path)) as made:
-        yield made
 
 
 def test_memory_does_not_grow_with_the_number_of_events(harness):

@@ -1,6 +1,5 @@
 """The operator repeats the one request that has failed, after a backoff, and the rest goes on."""
 
-import contextlib
 import itertools
 import random
 import threading
@@ -12,8 +11,6 @@ from dra_operator.process.resources import CLAIMS, PODS, RULES
 from dra_testing.operator.faulty_operator import (
     BUSY,
     LONG,
-    FaultyOperator,
-    control_plane,
     error_event,
     is_eviction,
     list_of,
@@ -23,18 +20,6 @@ from dra_testing.operator.operator_process import DRIVER
 from testcluster.polling import wait_for
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster]
-
-
-@pytest.fixture(scope="module")
-def cluster(pytestconfig):
-    with control_plane(pytestconfig) as made:
-        yield made
-
-
-@pytest.fixture
-def harness(cluster, tmp_path):
-    with contextlib.closing(FaultyOperator(cluster, tmp_path)) as made:
-        yield made
 
 
 def gaps(calls):

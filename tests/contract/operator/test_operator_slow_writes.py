@@ -1,6 +1,5 @@
 """The operator while its writes hang, are refused by webhooks, or are answered late."""
 
-import contextlib
 import json
 import time
 
@@ -8,7 +7,7 @@ import pytest
 
 from dra_core.control.maintenance import PATH
 from dra_testing.api import webhooks
-from dra_testing.operator.faulty_operator import LONG, FaultyOperator, control_plane, is_eviction
+from dra_testing.operator.faulty_operator import LONG, is_eviction
 from dra_testing.operator.operator_process import DRIVER, GROUP
 from testcluster.polling import wait_for
 
@@ -16,18 +15,6 @@ pytestmark = pytest.mark.control_plane
 
 ATTACHER = f"--attacher={DRIVER}=delay"
 LEASE = "/apis/coordination.k8s.io/v1/namespaces/dragoman-operator/leases/dragoman-operator"
-
-
-@pytest.fixture(scope="module")
-def cluster(pytestconfig):
-    with control_plane(pytestconfig) as made:
-        yield made
-
-
-@pytest.fixture
-def harness(cluster, tmp_path):
-    with contextlib.closing(FaultyOperator(cluster, tmp_path)) as made:
-        yield made
 
 
 def evictions_in(harness):

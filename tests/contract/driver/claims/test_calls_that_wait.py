@@ -8,8 +8,9 @@ import time
 import grpc
 import pytest
 
+from dra_testing.api.fault_proxy import reads_a_claim
 from dra_testing.driver.node_folders import VENDOR, AllocatedDevice, open_barrier
-from dra_testing.driver.prepared_claims import Node, rewrite
+from dra_testing.driver.prepared_claims import rewrite
 from testcluster.polling import slowdown, wait_for
 
 pytestmark = pytest.mark.any_cluster
@@ -23,13 +24,6 @@ raise SystemExit(api.main(profiles={"vendor": VendorDriver}))
 """
 
 
-@pytest.fixture
-def node(short_path, control_plane, start_driver):
-    made = Node(short_path, control_plane, start_driver)
-    yield made
-    made.claims.delete_all()
-
-
 def skipping(device):
     return AllocatedDevice(device, VENDOR, skip=("NodeUnprepareResources",))
 
@@ -38,10 +32,6 @@ def serialized(node, *arguments):
     driver = node.launch(*arguments, program=(sys.executable, "-c", SERIALIZED))
     driver.wait_for("serving")
     return driver
-
-
-def reads_a_claim(call):
-    return call.method == "GET" and "/resourceclaims/" in call.path
 
 
 def test_claims_that_skip_unprepare_are_released_once_they_have_ended(node):

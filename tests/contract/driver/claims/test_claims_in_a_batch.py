@@ -25,7 +25,7 @@ from dra_testing.driver.node_folders import (
     SilentServer,
     open_barrier,
 )
-from dra_testing.programs.program import Program
+from dra_testing.programs.program import Program, serving
 from dra_testing.sample_drivers.vendor_driver import SECRET
 from testcluster import kubeconfig
 from testcluster.polling import slowdown, wait_for
@@ -50,12 +50,6 @@ def harness(control_plane: Cluster) -> Iterator[DriverHarness]:
 
 
 @pytest.fixture
-def vendor(short_path: Path, control_plane: Cluster) -> DriverHarness:
-    """The harness of ``VENDOR_PROGRAM``."""
-    return DriverHarness(short_path, control_plane.kubeconfig, VENDOR)
-
-
-@pytest.fixture
 def make(control_plane: Cluster) -> Iterator[Callable[..., Claim]]:
     """``make(place, AllocatedDevice, …)``: a claim with this allocation."""
     made: list[tuple[DriverHarness, Claims, Claim]] = []
@@ -71,11 +65,6 @@ def make(control_plane: Cluster) -> Iterator[Callable[..., Claim]]:
         if at.service().exists():  # a driver that other tests use, too
             at.kubelet().unprepare(claim)
         claims.delete_all()
-
-
-def started(driver: Program) -> Program:
-    driver.wait_for("serving")
-    return driver
 
 
 def devices(answer: Any) -> list[tuple[str, str, list[str]]]:
@@ -188,7 +177,7 @@ def test_only_v1_has_share_ids(harness: DriverHarness, make: Callable[..., Claim
 def test_a_claim_that_is_twice_in_a_call_is_prepared_once(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
-    started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
+    serving(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
     claim = make(vendor, AllocatedDevice("plain-0", VENDOR))
 
     answers = vendor.kubelet().prepare(claim, claim, claim)
@@ -204,7 +193,7 @@ def test_a_claim_that_is_twice_in_a_call_is_prepared_once(
 def test_a_bug_in_a_driver_fails_only_that_claim_without_details(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start, version: str
 ) -> None:
-    driver = started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
+    driver = serving(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
     fine = [make(vendor, AllocatedDevice(f"plain-{n}", VENDOR)) for n in range(2)]
     wrong = {
         kind: make(vendor, AllocatedDevice(f"{kind}-0", VENDOR))
@@ -231,7 +220,7 @@ def test_a_bug_in_a_driver_fails_only_that_claim_without_details(
 def test_a_driver_that_raises_system_exit_fails_only_that_claim(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
-    driver = started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
+    driver = serving(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
     fine, wrong = (
         make(vendor, AllocatedDevice("plain-0", VENDOR)),
         make(vendor, AllocatedDevice("exit-0", VENDOR)),
@@ -249,7 +238,7 @@ def test_an_error_that_is_not_utf_8_fails_only_that_claim(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
     """An error of a vendor may contain such a file name."""
-    started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
+    serving(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
     fine, wrong = (
         make(vendor, AllocatedDevice("plain-0", VENDOR)),
         make(vendor, AllocatedDevice("surrogate-0", VENDOR)),
@@ -265,7 +254,7 @@ def test_values_of_variables_are_not_logged(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
     """A traceback is logged, but local variables may contain credentials."""
-    driver = started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
+    driver = serving(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
     claim = make(vendor, AllocatedDevice("bug-local", VENDOR))
 
     vendor.kubelet().prepare(claim)
@@ -283,7 +272,7 @@ def test_without_an_api_server_prepare_fails_soon_and_unprepare_succeeds(
     short_path: Path, start_driver: Start
 ) -> None:
     harness = DriverHarness(short_path)
-    started(start_driver(*harness.arguments()))
+    serving(start_driver(*harness.arguments()))
     claims = [Claim("default", f"claim-{n}", str(uuid.uuid4())) for n in range(3)]
     harness.cdi_file(claims[0].uid).write_text("{}")  # as from before the API server went away
     before = time.monotonic()
@@ -307,7 +296,7 @@ def test_prepare_ends_in_time_although_the_api_server_does_not_answer(
 ) -> None:
     server = SilentServer()
     harness = DriverHarness(short_path, kubeconfig.write(short_path / "kubeconfig", server.url))
-    started(start_driver(*harness.arguments()))
+    serving(start_driver(*harness.arguments()))
     claims = [Claim("default", f"claim-{n}", str(uuid.uuid4())) for n in range(3)]
 
     answers = harness.kubelet().prepare(*claims, timeout=3.0)
@@ -357,7 +346,7 @@ def test_an_invalid_uid_fails_only_that_claim(
 def test_a_repeated_prepare_joins_the_running_one(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
-    started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
+    serving(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
     slow, quick = (
         make(vendor, AllocatedDevice("slow-a", VENDOR)),
         make(vendor, AllocatedDevice("plain-0", VENDOR)),
@@ -391,7 +380,7 @@ def test_a_driver_that_hangs_keeps_no_call_waiting(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
     arguments = vendor.vendor_arguments("--claim-timeout=1")
-    started(start_driver(*arguments, **VENDOR_PROGRAM))
+    serving(start_driver(*arguments, **VENDOR_PROGRAM))
     slow, quick = (
         make(vendor, AllocatedDevice("slow-a", VENDOR)),
         make(vendor, AllocatedDevice("plain-0", VENDOR)),
@@ -421,7 +410,7 @@ def test_an_unprepare_that_the_kubelet_gave_up_does_not_run_later(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
     """Prepare, unprepare, prepare: the claim stays prepared, even if the first one is slow."""
-    started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
+    serving(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
     claim = make(vendor, AllocatedDevice("slow-a", VENDOR))
     barrier = vendor.barrier("a")
     kubelet = vendor.kubelet()
@@ -449,7 +438,7 @@ def test_130_calls_that_hang_leave_the_driver_alive(
     arguments = vendor.vendor_arguments(
         "--http-address=127.0.0.1:0", "--claim-timeout=44", "--log-level=debug"
     )
-    driver = started(start_driver(*arguments, **VENDOR_PROGRAM))
+    driver = serving(start_driver(*arguments, **VENDOR_PROGRAM))
     slow, barrier = make(vendor, AllocatedDevice("slow-a", VENDOR)), vendor.barrier("a")
     named = dra_v1_pb2.Claim(namespace=slow.namespace, name=slow.name, uid=slow.uid)
     request = dra_v1_pb2.NodePrepareResourcesRequest(claims=[named])

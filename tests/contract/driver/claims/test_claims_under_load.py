@@ -7,8 +7,6 @@ import concurrent.futures
 import random
 import threading
 import time
-from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
@@ -16,11 +14,10 @@ import pytest
 from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.prepared_claims import Node
 from dra_testing.plugins.soak import FACTOR
-from dra_testing.programs.program import Program
 from dra_testing.sample_drivers import unreliable_driver
 
 if TYPE_CHECKING:
-    from testcluster.cluster import Cluster
+    pass
 
 pytestmark = [pytest.mark.any_cluster, pytest.mark.soak, pytest.mark.slow]
 
@@ -28,15 +25,6 @@ SECONDS = 6.0 * FACTOR
 CALLERS, DEVICES = 64, 8
 #: Seconds that a caller waits for an answer. The driver hangs for up to 3 s, at times repeatedly.
 PATIENCE = 10.0
-
-
-@pytest.fixture
-def node(
-    short_path: Path, control_plane: Cluster, start_driver: Callable[..., Program]
-) -> Iterator[Node]:
-    made = Node(short_path, control_plane, start_driver)
-    yield made
-    made.claims.delete_all()
 
 
 class Callers:

@@ -6,7 +6,6 @@ import sys
 import pytest
 
 from dra_testing.driver.node_folders import VENDOR_PROGRAM
-from dra_testing.driver.prepared_claims import Node
 from testcluster.polling import wait_for
 
 pytestmark = [pytest.mark.any_cluster, pytest.mark.slow]
@@ -24,13 +23,6 @@ class Talker(VendorDriver):
 
 raise SystemExit(api.main(profiles={{"vendor": Talker}}))
 """
-
-
-@pytest.fixture
-def node(short_path, control_plane, start_driver):
-    made = Node(short_path, control_plane, start_driver)
-    yield made
-    made.claims.delete_all()
 
 
 def start(node):

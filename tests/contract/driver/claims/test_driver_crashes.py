@@ -10,7 +10,7 @@ import os
 import random
 import re
 import subprocess
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -26,7 +26,7 @@ from dra_testing.programs.program import Program
 from testcluster.polling import wait_for
 
 if TYPE_CHECKING:
-    from testcluster.cluster import Cluster
+    pass
 
 pytestmark = pytest.mark.soak
 
@@ -35,15 +35,6 @@ CALLS = "openat", "write", "fsync", "rename", "unlink", "sendto", "sendmsg"
 SHARE = max(1, 20 // FACTOR)
 #: A kind of call, and its number among those of its thread.
 Point = tuple[str, int]
-
-
-@pytest.fixture
-def node(
-    short_path: Path, control_plane: Cluster, start_driver: Callable[..., Program]
-) -> Iterator[Node]:
-    made = Node(short_path, control_plane, start_driver)
-    yield made
-    made.claims.delete_all()
 
 
 def strace(output: Path | str, calls: Sequence[str], *more: str) -> list[str]:

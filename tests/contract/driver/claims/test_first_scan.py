@@ -4,17 +4,9 @@ import concurrent.futures
 
 import pytest
 
-from dra_testing.driver.prepared_claims import Node
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.any_cluster
-
-
-@pytest.fixture
-def node(short_path, control_plane, start_driver):
-    made = Node(short_path, control_plane, start_driver)
-    yield made
-    made.claims.delete_all()
 
 
 def prepared_before_a_slow_start(node, *devices):

@@ -7,8 +7,6 @@ import contextlib
 import json
 import shutil
 import signal
-from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -19,26 +17,16 @@ from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import VENDOR, AllocatedDevice, open_barrier
 from dra_testing.driver.prepared_claims import Node, rewrite
 from dra_testing.driver.slice_watcher import driver_kubeconfig, make_node
-from dra_testing.programs.program import Program
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 from testcluster.repository import TEST_DATA
 
 if TYPE_CHECKING:
-    from testcluster.cluster import Cluster
+    pass
 
 pytestmark = pytest.mark.any_cluster
 
 DATA = TEST_DATA / "driver"
-
-
-@pytest.fixture
-def node(
-    short_path: Path, control_plane: Cluster, start_driver: Callable[..., Program]
-) -> Iterator[Node]:
-    made = Node(short_path, control_plane, start_driver)
-    yield made
-    made.claims.delete_all()
 
 
 def test_a_device_of_another_claim_is_refused_until_that_is_unprepared(node: Node) -> None:

@@ -10,19 +10,11 @@ import pytest
 
 from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import VENDOR, AllocatedDevice
-from dra_testing.driver.prepared_claims import Node
 from dra_testing.programs.command_line import dra
 from testcluster.polling import wait_for
 from testcluster.repository import TEST_DATA
 
 pytestmark = [pytest.mark.any_cluster, pytest.mark.slow]
-
-
-@pytest.fixture
-def node(short_path, control_plane, start_driver):
-    made = Node(short_path, control_plane, start_driver)
-    yield made
-    made.claims.delete_all()
 
 
 RELEASES = TEST_DATA / "releases"

@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
+from dra_testing.api.fault_proxy import reads_a_claim
 from dra_testing.driver.node_folders import VENDOR, AllocatedDevice, open_barrier
-from dra_testing.driver.prepared_claims import Node
 from dra_testing.programs.command_line import dra
 from dra_testing.sample_drivers.vendor_driver import SECRET
 from testcluster.polling import wait_for
@@ -33,13 +33,6 @@ class Daemons(VendorDriver):
 recovery_loop.INTERVAL = recovery_loop._LONGEST_PAUSE = 0.2
 raise SystemExit(api.main(profiles={"vendor": Daemons}))
 """
-
-
-@pytest.fixture
-def node(short_path, control_plane, start_driver):
-    made = Node(short_path, control_plane, start_driver)
-    yield made
-    made.claims.delete_all()
 
 
 def prepared_earlier(node, *devices):
@@ -77,10 +70,6 @@ def restart(node, *arguments):
 
 def call_number(node, index):
     return wait_for("the vendor is called", lambda: node.harness.calls()[index])
-
-
-def reads_a_claim(call):
-    return call.method == "GET" and "/resourceclaims/" in call.path
 
 
 def warnings(node):

@@ -12,19 +12,12 @@ import signal
 import pytest
 
 from dra_testing.driver.node_folders import VENDOR, AllocatedDevice
-from dra_testing.driver.prepared_claims import Node, rewrite
+from dra_testing.driver.prepared_claims import rewrite
 from dra_testing.driver.slice_watcher import slices_of
 from dra_testing.programs.command_line import dra
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.any_cluster
-
-
-@pytest.fixture
-def node(short_path, control_plane, start_driver):
-    made = Node(short_path, control_plane, start_driver)
-    yield made
-    made.claims.delete_all()
 
 
 CARD = "--option=card=yes"

@@ -28,7 +28,7 @@ from dra_testing.driver.node_folders import (
     open_barrier,
     run_to_end,
 )
-from dra_testing.programs.program import Program
+from dra_testing.programs.program import Program, serving
 from testcluster.polling import wait_for
 
 if TYPE_CHECKING:
@@ -42,27 +42,11 @@ LONG_DRIVER = "accelerators.infrastructure.example.com"
 
 
 @pytest.fixture
-def harness(short_path: Path) -> DriverHarness:
-    return DriverHarness(short_path)
-
-
-@pytest.fixture
-def vendor(short_path: Path, control_plane: Cluster) -> DriverHarness:
-    """The harness of ``VENDOR_PROGRAM``."""
-    return DriverHarness(short_path, control_plane.kubeconfig, VENDOR)
-
-
-@pytest.fixture
 def slow_claim(vendor: DriverHarness, control_plane: Cluster) -> Iterator[Claim]:
     """A claim whose device waits for the barrier 'a'."""
     claims = Claims(control_plane, vendor.node)
     yield claims.make([AllocatedDevice("slow-a", VENDOR)])
     claims.delete_all()
-
-
-def serving(driver: Program) -> Program:
-    driver.wait_for("serving")
-    return driver
 
 
 def stopped(pid: int) -> bool:

@@ -8,7 +8,6 @@ from unittest.mock import Mock
 import pytest
 
 from dra_driver.kubelet.registration_wait import RegistrationWait
-from dra_sandbox import pytest_plugin
 from dra_testing.driver.kubelet import Kubelet
 from dra_testing.objects import builders, pods
 from dra_testing.programs.command_line import dra
@@ -16,12 +15,6 @@ from testcluster.polling import wait_for
 
 DRIVER = "gpu.example.com"
 UNREGISTERED = ("dragoman.internal/unregistered", "NoSchedule")
-
-
-@pytest.fixture
-def sandbox(request):
-    with pytest_plugin.running(request) as sandbox:
-        yield sandbox
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ import itertools
 import os
 import random
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -20,22 +20,12 @@ from dra_testing.api.fault_proxy import Call, Rule
 from dra_testing.driver.publisher_process import PublishingHarness, devices, names, numbered
 from dra_testing.plugins.soak import FACTOR
 from dra_testing.programs.program import Program
-from testcluster.cluster import Cluster
 from testcluster.polling import slowdown, wait_for
 
 pytestmark = pytest.mark.control_plane
 
 #: Random changes of a pool.
 CHANGES = 25 * FACTOR
-
-
-@pytest.fixture
-def harness(
-    control_plane: Cluster, short_path: Path, start_driver: Callable[..., Program]
-) -> Iterator[PublishingHarness]:
-    made = PublishingHarness(control_plane, short_path, start_driver)
-    yield made
-    made.close()
 
 
 def a_write(call: Call) -> bool:

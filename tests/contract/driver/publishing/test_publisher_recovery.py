@@ -3,27 +3,14 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Callable, Iterator
-from pathlib import Path
 
 import pytest
 
 from dra_testing.driver.publisher_process import SLICES, PublishingHarness, devices, numbered
 from dra_testing.driver.slice_watcher import make_node
-from dra_testing.programs.program import Program
-from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane
-
-
-@pytest.fixture
-def harness(
-    control_plane: Cluster, short_path: Path, start_driver: Callable[..., Program]
-) -> Iterator[PublishingHarness]:
-    made = PublishingHarness(control_plane, short_path, start_driver)
-    yield made
-    made.close()
 
 
 def test_a_discovery_that_hangs_does_not_delay_a_repair(harness: PublishingHarness) -> None:

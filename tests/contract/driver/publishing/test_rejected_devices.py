@@ -4,7 +4,6 @@ import json
 
 import pytest
 
-from dra_sandbox import pytest_plugin
 from dra_testing.driver.node_folders import VENDOR_PROGRAM
 from dra_testing.objects import builders
 from dra_testing.programs import command_line
@@ -16,12 +15,6 @@ NODE, DRIVER = "node-1", "pools.example.com"
 GOOD = {"name": "gpu-0", "attributes": {"firmware": {"version": "1.2.3"}}}
 BAD = {"name": "gpu-0", "attributes": {"firmware": {"version": "1.2.3.4"}}}
 QUOTE = "Event DevicesRejected: 1 device of pool 'node-1' cannot be published, e.g. 'gpu-0'"
-
-
-@pytest.fixture
-def sandbox(request):
-    with pytest_plugin.running(request) as sandbox:
-        yield sandbox
 
 
 def test_it_is_not_ready_and_the_commands_say_why(sandbox, start_driver, tmp_path):

@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import signal
 import threading
-from collections.abc import Callable, Iterator
-from pathlib import Path
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -16,22 +15,11 @@ import pytest
 from dra_testing.driver.kubelet import Claim, Kubelet
 from dra_testing.driver.node_folders import AllocatedDevice, Claims
 from dra_testing.driver.publisher_process import DRIVER, PublishingHarness, devices, numbered
-from dra_testing.programs.program import Program
-from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane
 
 JSON = dict[str, Any]
-
-
-@pytest.fixture
-def harness(
-    control_plane: Cluster, short_path: Path, start_driver: Callable[..., Program]
-) -> Iterator[PublishingHarness]:
-    made = PublishingHarness(control_plane, short_path, start_driver)
-    yield made
-    made.close()
 
 
 @pytest.fixture

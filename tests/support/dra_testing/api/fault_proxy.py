@@ -96,6 +96,10 @@ class Rule:
     used: int = 0
 
 
+def reads_a_claim(call: Call) -> bool:
+    return call.method == "GET" and "/resourceclaims/" in call.path
+
+
 def administrator(cluster: Cluster) -> Path:
     """A kubeconfig with all rights and a token: the proxy cannot pass on a client certificate."""
     name = f"proxied-{os.urandom(3).hex()}"

@@ -129,3 +129,9 @@ class Program:
             self.stop(10)
         if self.process.poll() is None:
             self.kill()
+
+
+def serving(driver: Program) -> Program:
+    """Returns the driver, once it serves the kubelet."""
+    driver.wait_for("serving")
+    return driver

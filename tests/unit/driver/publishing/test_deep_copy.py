@@ -20,11 +20,6 @@ from dra_testing.driver.publisher_in_memory import PublisherHarness, device, poo
 from testcluster.polling import wait_for
 
 
-@pytest.fixture
-def harness() -> PublisherHarness:
-    return PublisherHarness()
-
-
 class RunningDiscovery:
     """Runs a discovery in a thread."""
 

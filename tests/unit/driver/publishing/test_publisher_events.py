@@ -15,11 +15,6 @@ from dra_service.kube.watch import WatchEvent
 from dra_testing.driver.publisher_in_memory import PublisherHarness, copied, device, pool
 
 
-@pytest.fixture
-def harness() -> PublisherHarness:
-    return PublisherHarness()
-
-
 def fail_discovery(harness: PublisherHarness, why: str) -> None:
     harness.publisher.handle(DiscoveryResult(error=f"discovery failed: {why}"))
     harness.step()

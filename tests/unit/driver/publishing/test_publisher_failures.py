@@ -17,11 +17,6 @@ from dra_service.kube.watch import WatchEvent
 from dra_testing.driver.publisher_in_memory import DRIVER, NODE, PublisherHarness, device, pool
 
 
-@pytest.fixture
-def harness() -> PublisherHarness:
-    return PublisherHarness()
-
-
 def test_a_paused_pool_is_not_delayed_by_one_that_fails(harness: PublisherHarness) -> None:
     harness.api.faults["a"] = [ApiInvalid("no")]
     for _ in range(10):

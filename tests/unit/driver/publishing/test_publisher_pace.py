@@ -53,11 +53,6 @@ def serials(harness: PublisherHarness, name: str = "n1") -> set[int]:
     return {device["attributes"]["serial"]["int"] for device in harness.api.devices(name)}
 
 
-@pytest.fixture
-def harness() -> PublisherHarness:
-    return PublisherHarness()
-
-
 def test_a_delayed_change_starts_once_it_can_be_made_without_a_pause(
     harness: PublisherHarness,
 ) -> None:

@@ -34,11 +34,6 @@ def numbered(count: int, serial: int = 0) -> list[Device]:
     return [device(f"d-{n}", attributes={"serial": serial}) for n in range(count)]
 
 
-@pytest.fixture
-def harness() -> PublisherHarness:
-    return PublisherHarness()
-
-
 @pytest.mark.parametrize(
     "invalid",
     [

@@ -4,18 +4,15 @@ import asyncio
 import copy
 import itertools
 import json
-from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import aiohttp
 import pytest
 
 from dra_core.model.devices import DeviceId
-from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.garbage import Garbage
 from dra_operator.cache.pages import read_page
 from dra_operator.cache.reflector import Reflector
-from dra_operator.cache.store import Store
 from dra_operator.cache.watch_events import WatchEvents
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import SLICES
@@ -27,11 +24,6 @@ FIRST = {"type": "ADDED", "object": {"metadata": {"uid": "a"}, "note": "90 °C \
 SECOND = {"type": "DELETED", "object": {"metadata": {"uid": "b"}}}
 EXPIRED = {"type": "ERROR", "object": {"code": 410}}
 POOL = ("gpu.example.com", "n1")
-
-
-@pytest.fixture
-def store():
-    return Store(ClusterCache(lambda: datetime.now(UTC)), Metrics())
 
 
 @pytest.fixture

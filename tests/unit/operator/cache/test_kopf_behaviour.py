@@ -7,14 +7,8 @@ import pytest
 from dra_operator.cache import kopf_settings
 from dra_service.process import retries
 from dra_service.process.backoff import Backoff
-from dra_testing.operator.kopf_simulation import PAGE, pod, running
+from dra_testing.operator.kopf_simulation import PAGE, pod
 from testcluster.polling import wait_for
-
-
-@pytest.fixture
-def simulation(tmp_path, monkeypatch):
-    with running(tmp_path, monkeypatch) as made:
-        yield made
 
 
 def without_devices(number, version=1):

@@ -2,18 +2,10 @@
 
 from unittest.mock import Mock
 
-import pytest
-
 from dra_operator.cache import reflector
 from dra_operator.process.resources import PODS
-from dra_testing.operator.kopf_simulation import PAGE, SECONDS_FOR_A_POD, pod, running
+from dra_testing.operator.kopf_simulation import PAGE, SECONDS_FOR_A_POD, pod
 from testcluster.polling import wait_for
-
-
-@pytest.fixture
-def simulation(tmp_path, monkeypatch):
-    with running(tmp_path, monkeypatch) as made:
-        yield made
 
 
 def test_a_slow_list_is_alive_and_is_read_once(simulation):

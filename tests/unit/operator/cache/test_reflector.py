@@ -1,15 +1,12 @@
 """What lists, events and comparisons do to the store, in orders that a server rarely shows."""
 
 import itertools
-from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
 
 from dra_operator.cache import reflector as module
-from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.reflector import GRACE, Reflector
-from dra_operator.cache.store import Store
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, PODS
 
@@ -19,11 +16,6 @@ def clock(monkeypatch):
     made = SimpleNamespace(seconds=0, monotonic=lambda: made.seconds)
     monkeypatch.setattr(module, "time", made)
     return made
-
-
-@pytest.fixture
-def store():
-    return Store(ClusterCache(lambda: datetime.now(UTC)), Metrics())
 
 
 @pytest.fixture

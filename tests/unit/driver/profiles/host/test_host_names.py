@@ -11,7 +11,6 @@ from dra_driver.profiles.host import devices, sets
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_testing.host.host_driver import DRIVER, Host
 from dra_testing.host.host_kernel import Kernel
-from dra_testing.host.host_tree import HostTree
 from dra_testing.plugins.soak import FACTOR, cases
 
 UARTS = """
@@ -23,11 +22,6 @@ devices:
       - paths: [{path: /dev/ttyAMA2}]
 """
 STICKS = 'sets: {s: {nodes: ["/dev/ttyUSB*"]}}'
-
-
-@pytest.fixture
-def host(tmp_path):
-    return Host(HostTree(tmp_path), tmp_path / "sets.yaml")
 
 
 def stick(host, port, number, serial="abc123", ids="10c4:ea60"):

@@ -8,15 +8,8 @@ import pytest
 from dra_core.errors import DraError, InvalidValue, PreparationFailed
 from dra_core.model.claims import ClaimReference
 from dra_driver.profiles.host import sets
-from dra_testing.host.host_driver import Host
-from dra_testing.host.host_tree import HostTree
 from dra_testing.programs.command_line import dra
 from testcluster.repository import REPOSITORY
-
-
-@pytest.fixture
-def host(tmp_path):
-    return Host(HostTree(tmp_path), tmp_path / "sets.yaml")
 
 
 def plugin(group):

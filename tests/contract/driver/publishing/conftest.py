@@ -1,0 +1,12 @@
+"""Fixtures for tests of a driver process that publishes slices."""
+
+import pytest
+
+from dra_testing.driver.publisher_process import PublishingHarness
+
+
+@pytest.fixture
+def harness(control_plane, short_path, start_driver):
+    made = PublishingHarness(control_plane, short_path, start_driver)
+    yield made
+    made.close()

@@ -1,0 +1,10 @@
+"""Fixtures for tests of the publisher in memory."""
+
+import pytest
+
+from dra_testing.driver.publisher_in_memory import PublisherHarness
+
+
+@pytest.fixture
+def harness():
+    return PublisherHarness()
