@@ -3,7 +3,6 @@
 import contextlib
 import json
 import re
-import socket
 import sys
 
 from dra_testing.operator import operator_process
@@ -54,11 +53,7 @@ class Replica(Program):
     ):
         file = harness.folder / f"{name}.py"
         file.write_text(source)
-        # Reserves the port until the program listens; SO_REUSEADDR lets both bind it.
-        self._reserved = socket.socket()
-        self._reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        self._reserved.bind(("127.0.0.1", 0))
-        self.port = self._reserved.getsockname()[1]
+        self._reserve_port()
         arguments = [str(file)]
         environment = settings(harness.cluster.kubeconfig, DRA_OPERATOR_IDENTITY=name) | variables
         if probes == "kopf":
@@ -69,7 +64,6 @@ class Replica(Program):
 
     def finish(self):
         super().finish()
-        self._reserved.close()
         sys.stdout.write(self.text()[-4000:])  # pytest shows it if the test fails
 
     def text(self):

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import socket
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -50,11 +49,7 @@ class Operator(Program):
         account: Path | None = None,
         prefix: Sequence[str] = (),
     ) -> None:
-        # Reserves the port until the operator listens; SO_REUSEADDR lets both bind it.
-        self._reserved = socket.socket()
-        self._reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        self._reserved.bind(("127.0.0.1", 0))
-        self.port = self._reserved.getsockname()[1]
+        self._reserve_port()
         if account is None:
             assert cluster is not None, "pass a cluster or an account"
             account = cluster.service_account_kubeconfig(NAMESPACE, "dragoman-operator")
@@ -66,10 +61,6 @@ class Operator(Program):
         )
         program = (*prefix, sys.executable, "-m", "dra_operator")
         super().__init__([*flags, *arguments], log, program=program)
-
-    def finish(self) -> None:
-        super().finish()
-        self._reserved.close()
 
     def wait_synced(self) -> None:
         self.wait_for("caches synced", timeout=30)

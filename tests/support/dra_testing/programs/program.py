@@ -7,6 +7,7 @@ import functools
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 import urllib.error
@@ -29,8 +30,18 @@ def plain_environment(more: Mapping[str, str] | None = None) -> dict[str, str]:
     return base | {"PYTHONWARNINGS": "error"} | dict(more or {})
 
 
+def reserved_socket() -> socket.socket:
+    """Keeps a free port from other tests. A server with SO_REUSEADDR can still listen on it."""
+    reserved = socket.socket()
+    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reserved.bind(("127.0.0.1", 0))
+    return reserved
+
+
 class Program:
     """A running ``dra-driver``, or another program of dragoman that logs one JSON object a line."""
+
+    _reserved: socket.socket | None = None
 
     def __init__(
         self,
@@ -58,6 +69,11 @@ class Program:
     def port(self) -> int:
         """Where it answers probes; with ``--http-address`` and ``--log-level=debug``."""
         return int(self.wait_for("probe server started", timeout=60.0)["port"])
+
+    def _reserve_port(self) -> None:
+        """Sets ``port`` before the program starts, for a subclass that passes it as a setting."""
+        self._reserved = reserved_socket()
+        self.port = self._reserved.getsockname()[1]
 
     def get(self, path: str) -> tuple[int, str]:
         """Status and body of a probe or of the metrics; status 0 if there is no answer."""
@@ -129,6 +145,8 @@ class Program:
             self.stop(10)
         if self.process.poll() is None:
             self.kill()
+        if self._reserved is not None:
+            self._reserved.close()
 
 
 def serving(driver: Program) -> Program:

@@ -2,13 +2,13 @@
 
 import contextlib
 import json
-import socket
 import subprocess
 import urllib.request
 from urllib.parse import urlencode
 
 import yaml
 
+from dra_testing.programs.program import reserved_socket
 from dra_testing.programs.promtool import find_program
 from testcluster.polling import wait_for
 from testcluster.repository import MANIFESTS
@@ -23,9 +23,7 @@ def shipped_rules():
 @contextlib.contextmanager
 def reserved_address():
     """No other test gets this address, but a server with SO_REUSEADDR can listen on it."""
-    with socket.socket() as reserved:
-        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reserved.bind(("127.0.0.1", 0))
+    with reserved_socket() as reserved:
         yield f"127.0.0.1:{reserved.getsockname()[1]}"
 
 
