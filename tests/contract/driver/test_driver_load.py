@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import re
 from collections import Counter
 
 import pytest
@@ -13,6 +12,7 @@ from dra_testing.driver.publisher_process import PROGRAM
 from dra_testing.driver.slice_watcher import make_node
 from dra_testing.objects import builders
 from dra_testing.plugins.soak import FACTOR
+from dra_testing.programs.metric_values import scraped
 from dra_testing.programs.program import Program
 from testcluster.api import Session
 from testcluster.polling import wait_for
@@ -61,8 +61,7 @@ class Node:
 
             def scan(count):
                 def scans():
-                    text = driver.get("/metrics")[1]
-                    return float(re.search(r'discoveries_total{result="done"} (.*)', text)[1])
+                    return scraped(driver, "dra_driver_")["publisher_discoveries_total/done"]
 
                 end = scans() + count
                 wait_for("scans", lambda: scans() >= end)

@@ -17,6 +17,7 @@ from dra_testing.operator.faulty_operator import (
     watch_of,
 )
 from dra_testing.operator.operator_process import DRIVER
+from dra_testing.programs.metric_values import scraped
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane
@@ -240,7 +241,7 @@ def test_a_rule_is_not_finished_by_a_store_that_lacks_its_pod(harness, plural, f
         wait_for("all are watched", lambda: harness.proxy.watches() == 5, LONG)
         harness.proxy.add(lambda call: call.path.endswith(f"/{plural}"), status=503)
         harness.proxy.cut_watches()
-        wait_for("it knows", lambda: not harness.metric(f'watch_up{{resource="{plural}"}}'), LONG)
+        wait_for("it knows", lambda: not scraped(harness.process)[f"watch_up/{plural}"], LONG)
     harness.claim("c", "dev-0")
     harness.pod("train", "c", grace=600)
     harness.rule("r")

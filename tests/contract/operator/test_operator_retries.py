@@ -17,6 +17,7 @@ from dra_testing.operator.faulty_operator import (
     watch_of,
 )
 from dra_testing.operator.operator_process import DRIVER
+from dra_testing.programs.metric_values import scraped
 from testcluster.polling import wait_for
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster]
@@ -83,7 +84,7 @@ def test_a_401_ends_no_watch(harness):
     harness.pod_with("dev-0", "train")
     harness.rule("r", device="dev-0")
     harness.wait_evicted("train")
-    assert harness.metric("watch_starts_total") == 1
+    assert scraped(harness.process)["watch_starts_total"] == 1
     assert len(harness.calls(watch_of(RULES))) == 1
     assert not [record for record in harness.process.records() if record.get("level") == "error"]
 
@@ -97,7 +98,7 @@ def test_a_test_rule_that_a_policy_refuses_brings_the_advice_to_set_the_mode(har
     selected = harness.process.wait_for("mode selected", timeout=LONG)
     assert (selected["level"], selected["mode"]) == ("warning", "observe")
     assert "--mode=evict" in selected["hint"]
-    wait_for("the pod is overdue", lambda: harness.metric("eviction_overdue_seconds") > 0)
+    wait_for("the pod is overdue", lambda: scraped(harness.process)["eviction_overdue_seconds"] > 0)
 
 
 def cut_in_mid_line():

@@ -14,6 +14,7 @@ import pytest
 
 from dra_testing.api.api_server_134 import ApiServer134
 from dra_testing.operator.operator_process import Operator
+from dra_testing.programs.metric_values import scraped
 from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY
 
@@ -46,11 +47,6 @@ def running(folder: Path, *wrapper: str) -> Iterator[tuple[ApiServer134, Operato
         assert made.stop() == 0
 
 
-def value(operator: Operator, series: str) -> float:
-    lines = (line.rpartition(" ") for line in operator.get("/metrics")[1].splitlines())
-    return float({name: number for name, _, number in lines}[f"dra_operator_{series}"])
-
-
 @pytest.mark.slow
 def test_liveness_does_not_depend_on_the_names_of_kopfs_tasks(tmp_path: Path) -> None:
     shutil.copytree(Path(kopf.__file__).parent, tmp_path / "kopf")
@@ -60,9 +56,9 @@ def test_liveness_does_not_depend_on_the_names_of_kopfs_tasks(tmp_path: Path) ->
         path.write_text(path.read_text().replace('"watcher for ', '"observer of '))
     with running(tmp_path) as (_, operator):
         healthy = (True, "all watches are healthy")
-        wait_for("it watches", lambda: value(operator, 'watch_up{resource="pods"}') == 1)
+        wait_for("it watches", lambda: scraped(operator)["watch_up/pods"] == 1)
         wait_for("it says so", lambda: operator.conditions("/healthz")["WatchesHealthy"] == healthy)
-        assert value(operator, "watch_starts_total") == 1
+        assert scraped(operator)["watch_starts_total"] == 1
         assert [r for r in operator.records() if r.get("level") != "info"] == []
 
 
@@ -73,13 +69,14 @@ def test_the_documented_controller_runs_beside_one_that_fails(tmp_path: Path) ->
     )
     with running(tmp_path, sys.executable, "-c", PROGRAM) as (server, operator):
         wait_for("an Event", lambda: [e for e in server.events() if e[:2] == ("ClaimMissing", "a")])
-        errors = 'controller_errors_total{{controller="{}"}}'.format
-        wait_for("it is called again", lambda: value(operator, errors("broken")) > 1)
+        wait_for(
+            "it is called again", lambda: scraped(operator)["controller_errors_total/broken"] > 1
+        )
         assert operator.events("unexpected error")[0]["task"] == "broken"
         for name in ("missing claims", "evictions", "maintenance", "attachments", "resync"):
-            assert value(operator, f'controller_run_seconds_count{{controller="{name}"}}') > 0
-            assert value(operator, errors(name)) == 0
-        for series in ("rules_held_total", 'eviction_attempts_total{result="evicted"}'):
-            assert value(operator, series) == 0, "present before the first increment"
+            assert scraped(operator)[f"controller_run_seconds_count/{name}"] > 0
+            assert scraped(operator)[f"controller_errors_total/{name}"] == 0
+        for series in ("rules_held_total", "eviction_attempts_total/evicted"):
+            assert scraped(operator)[series] == 0, "present before the first increment"
         assert operator.get("/healthz")[0] == 200
         assert not operator.events("clock differs from that of the API server")

@@ -9,6 +9,7 @@ from dra_core.control.maintenance import PATH
 from dra_testing.api import webhooks
 from dra_testing.operator.faulty_operator import LONG, is_eviction
 from dra_testing.operator.operator_process import DRIVER, GROUP
+from dra_testing.programs.metric_values import scraped
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane
@@ -160,10 +161,14 @@ def test_a_namespace_whose_evictions_hang_leaves_threads_to_others(harness):
     wait_for("the other pod is evicted", lambda: not other.remaining(), LONG)
     assert held.used == 16
     assert not harness.process.events("failed to evict pod")
-    wait_for("the wait is measured", lambda: harness.metric("eviction_overdue_seconds") > 0)
+    wait_for(
+        "the wait is measured", lambda: scraped(harness.process)["eviction_overdue_seconds"] > 0
+    )
     harness.released.set()
     wait_for("all are evicted", lambda: not harness.remaining(), LONG)
-    wait_for("nothing is overdue", lambda: harness.metric("eviction_overdue_seconds") == 0)
+    wait_for(
+        "nothing is overdue", lambda: scraped(harness.process)["eviction_overdue_seconds"] == 0
+    )
 
 
 @pytest.mark.any_cluster

@@ -25,6 +25,7 @@ from dra_testing.driver.node_folders import (
     SilentServer,
     open_barrier,
 )
+from dra_testing.programs.metric_values import scraped
 from dra_testing.programs.program import Program, serving
 from dra_testing.sample_drivers.vendor_driver import SECRET
 from testcluster import kubeconfig
@@ -456,8 +457,7 @@ def test_130_calls_that_hang_leave_the_driver_alive(
         assert [call.result().claims[slow.uid].error for call in calls] == [""] * 130
 
     def counted(operation: str) -> float:
-        series = f'claim_operation_seconds_count{{operation="{operation}",result="done"}} '
-        return float(driver.get("/metrics")[1].partition(series)[2].split()[0])
+        return scraped(driver, "dra_driver_")[f"claim_operation_seconds_count/{operation}/done"]
 
     # The calls share an operation, except those that gRPC hands over only after the barrier opened.
     assert wait_for("the histogram", lambda: counted("prepare")) < len(calls)

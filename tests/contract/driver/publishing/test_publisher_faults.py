@@ -19,6 +19,7 @@ import pytest
 from dra_testing.api.fault_proxy import Call, Rule
 from dra_testing.driver.publisher_process import PublishingHarness, devices, names, numbered
 from dra_testing.plugins.soak import FACTOR
+from dra_testing.programs.metric_values import scraped
 from dra_testing.programs.program import Program
 from testcluster.polling import slowdown, wait_for
 
@@ -103,13 +104,9 @@ def test_dropped_fields_are_reported_once_and_devices_withheld(harness: Publishi
     harness.start(pool, rescan=0.2)
     harness.wait_for("plain")
     harness.wait_until_published()
-    discovered = 'dra_driver_publisher_discoveries_total{result="done"} '
 
     def discoveries() -> int:
-        line = next(
-            x for x in harness.driver.get("/metrics")[1].splitlines() if x.startswith(discovered)
-        )
-        return int(float(line.removeprefix(discovered)))
+        return int(scraped(harness.driver, "dra_driver_")["publisher_discoveries_total/done"])
 
     at = discoveries()
     wait_for("20 more rescans", lambda: discoveries() >= at + 20, timeout=60.0)

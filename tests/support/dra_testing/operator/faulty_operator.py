@@ -9,6 +9,7 @@ from dra_testing.api.fault_proxy import FaultProxy
 from dra_testing.operator import operator_process
 from dra_testing.operator.ending_pods import ending_pods_without_grace
 from dra_testing.operator.operator_process import DRIVER, EvictionHarness
+from dra_testing.programs.metric_values import scraped
 from testcluster import fixtures
 from testcluster.polling import wait_for
 from testcluster.repository import MANIFESTS
@@ -88,12 +89,8 @@ class FaultyOperator(EvictionHarness):
             contextlib.closing(EvictionHarness(self.cluster, self.folder))
         )
 
-    def metric(self, series):
-        lines = (line.rpartition(" ") for line in self.process.get("/metrics")[1].splitlines())
-        return float({name: number for name, _, number in lines}[f"dra_operator_{series}"])
-
     def attachments(self, state):
-        return self.metric(f'attachments{{driver="{DRIVER}",state="{state}"}}')
+        return scraped(self.process)[f"attachments/{DRIVER}/{state}"]
 
     def calls(self, match):
         return list(filter(match, list(self.proxy.calls)))

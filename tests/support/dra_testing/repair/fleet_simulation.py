@@ -12,6 +12,7 @@ from dra_core.repair.repair_pods import role_of, target_node
 from dra_core.wire.metadata import created_at
 from dra_core.wire.pods import has_ended, is_deleting
 from dra_operator.process.resources import CLAIMS
+from dra_testing.programs.metric_values import total
 from dra_testing.repair.card_simulation import DRIVER
 from dra_testing.repair.nvidia_simulation import OWNER, NvidiaSimulation
 from dra_testing.repair.repair_simulation import copied, workload
@@ -91,9 +92,7 @@ class FleetSimulation(NvidiaSimulation):
 
     def metric(self, name, **labels):
         """The sum of its series with these labels."""
-        (family,) = getattr(self.metrics, name).collect()
-        samples = (item for item in family.samples if not item.name.endswith("_created"))
-        return sum(item.value for item in samples if item.labels.items() >= labels.items())
+        return total(getattr(self.metrics, name), **labels)
 
     def until(self, condition, job=None):
         for _ in range(250):
