@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import http.server
-import threading
 import uuid
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from dra_core.names import ClaimUID, DriverName
 from dra_driver.claims.cdi_directory import CdiDirectory
+from dra_testing.api.http_stub import QuietHandler, serve
 from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import DriverHarness
 from dra_testing.programs.program import Program
@@ -44,24 +42,6 @@ def test_a_removed_cdi_folder_is_created_again(tmp_path: Path) -> None:
     assert len(list((tmp_path / "cdi").iterdir())) == 1
 
 
-class _NoApiServer(http.server.BaseHTTPRequestHandler):
-    """Responses that are not from an API server."""
-
-    answers: list[tuple[int, bytes]]
-
-    def do_GET(self) -> None:
-        status, content = self.answers[0]
-        self.send_response(status)
-        self.send_header("Content-Length", str(len(content)))
-        self.end_headers()
-        self.wfile.write(content)
-
-    do_POST = do_PUT = do_DELETE = do_GET  # noqa: N815 - http.server's names
-
-    def log_message(self, *_: Any) -> None:
-        """Quiet."""
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("status", "content"),
@@ -70,17 +50,18 @@ class _NoApiServer(http.server.BaseHTTPRequestHandler):
 def test_a_server_that_is_not_an_api_server_does_not_stop_the_driver(
     short_path: Path, start_driver: Start, status: int, content: bytes
 ) -> None:
-    handler = type("_Answers", (_NoApiServer,), {"answers": [(status, content)]})
-    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    url = f"http://127.0.0.1:{server.server_address[1]}"
-    harness = DriverHarness(short_path, kubeconfig.write(short_path / "kubeconfig", url))
-    driver = start_driver(*harness.arguments())
-    driver.wait_for("serving")
-    claim = Claim("default", "c", str(uuid.uuid4()))
-    assert harness.kubelet().prepare(claim)[claim.uid].error
-    assert harness.kubelet().unprepare(claim)[claim.uid].error == ""
-    assert driver.stop() == 0
-    assert driver.events("thread failed") == []
-    server.shutdown()
-    server.server_close()
+    class NoApiServer(QuietHandler):
+        def do_GET(self) -> None:  # noqa: N802 - http.server's name
+            self.send(status, content)
+
+        do_POST = do_PUT = do_DELETE = do_GET  # noqa: N815 - http.server's names
+
+    with serve(NoApiServer) as server:
+        harness = DriverHarness(short_path, kubeconfig.write(short_path / "kubeconfig", server.url))
+        driver = start_driver(*harness.arguments())
+        driver.wait_for("serving")
+        claim = Claim("default", "c", str(uuid.uuid4()))
+        assert harness.kubelet().prepare(claim)[claim.uid].error
+        assert harness.kubelet().unprepare(claim)[claim.uid].error == ""
+        assert driver.stop() == 0
+        assert driver.events("thread failed") == []

@@ -3,7 +3,6 @@
 import asyncio
 import base64
 import contextlib
-import http.server
 import io
 import json
 import os
@@ -11,7 +10,6 @@ import ssl
 import string
 import subprocess
 import sys
-import threading
 import weakref
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -30,7 +28,7 @@ from dra_service.kube import credentials, kubeconfig
 from dra_service.kube.client import ApiClient
 from dra_service.kube.credentials import Credentials
 from dra_testing.api import proxies
-from dra_testing.api.fault_proxy import JsonHandler
+from dra_testing.api.http_stub import JsonHandler, serve
 from dra_testing.programs.command_line import dra
 from testcluster import build, versions
 from testcluster.pki import Authority
@@ -90,17 +88,14 @@ class Handler(JsonHandler):
 
 
 @contextlib.contextmanager
-def serve(servers, certificate, key):
+def serve_with_tls(servers, certificate, key):
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(certificate, key)
     tls.load_verify_locations(servers.values["CA"])
     tls.verify_mode = ssl.CERT_OPTIONAL
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        server.servers, server.handle_error = servers, lambda *_: None
-        server.socket = tls.wrap_socket(server.socket, True, do_handshake_on_connect=False)
-        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+    with serve(Handler, tls) as server:
+        server.servers = servers
         yield server.server_port
-        server.shutdown()
 
 
 def old_authority(folder):
@@ -148,8 +143,8 @@ def servers(tmp_path_factory):
     made = SimpleNamespace(folder=folder, values=values, seen=[], statuses=[])
     with (
         proxies.proxy() as made.proxy,
-        serve(made, *server) as port,
-        serve(made, folder / "server.crt", folder / "server.key") as old_port,
+        serve_with_tls(made, *server) as port,
+        serve_with_tls(made, folder / "server.crt", folder / "server.key") as old_port,
     ):
         hosts = {"SERVER": "127.0.0.1", "WRONG_NAME": "localhost", "BEHIND_PROXY": "api.invalid"}
         values |= {name: f"https://{host}:{port}" for name, host in hosts.items()}

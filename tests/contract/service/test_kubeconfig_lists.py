@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import http.server
 import json
 import os
 import sys
-import threading
 
 import pytest
 import yaml
 
 from dra_core.errors import InvalidValue
 from dra_service.kube.client import ApiClient
-from dra_testing.api.fault_proxy import JsonHandler
+from dra_testing.api.http_stub import JsonHandler, serve
 from dra_testing.programs.program import Program
 from testcluster.polling import wait_for
 
@@ -27,16 +25,11 @@ def server():
         def do_GET(self):  # noqa: N802
             token = self.headers.get("Authorization", "").removeprefix("Bearer ")
             seen.append((self.path.split("/")[1], token))
-            self.send_response(200)
-            self.send_header("Content-Length", "2")
-            self.end_headers()
-            self.wfile.write(b"{}")
+            self.answer(200, {})
 
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as made:
+    with serve(Handler) as made:
         made.seen = seen
-        threading.Thread(target=made.serve_forever, args=(0.01,)).start()
         yield made
-        made.shutdown()
 
 
 @pytest.fixture

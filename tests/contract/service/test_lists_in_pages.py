@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import http.server
 import json
-import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, ClassVar
@@ -15,17 +13,18 @@ import pytest
 from dra_core.errors import ApiExpired, ApiUnavailable
 from dra_service.kube.client import ApiClient
 from dra_service.kube.watch import list_all
+from dra_testing.api.http_stub import QuietHandler, serve
 from testcluster import kubeconfig
 
 
-class _Pages(http.server.BaseHTTPRequestHandler):
+class _Pages(QuietHandler):
     """Three pages of one item; ``expired`` are continue tokens that have expired."""
 
     expired: ClassVar[set[str]] = set()
     asked: ClassVar[list[dict[str, list[str]]]] = []
     answer: ClassVar[dict[str, Any] | None] = None
 
-    def do_GET(self) -> None:
+    def do_GET(self) -> None:  # noqa: N802 - http.server's name
         query = parse_qs(urlsplit(self.path).query)
         self.asked.append(query)
         token = query.get("continue", [""])[0]
@@ -43,27 +42,14 @@ class _Pages(http.server.BaseHTTPRequestHandler):
             self._answer(200, {"items": [{"n": at}], "metadata": metadata})
 
     def _answer(self, status: int, body: dict[str, Any]) -> None:
-        content = json.dumps(body).encode()
-        self.send_response(status)
-        self.send_header("Content-Length", str(len(content)))
-        self.end_headers()
-        self.wfile.write(content)
-
-    def log_message(self, *_: Any) -> None:
-        """Quiet."""
+        self.send(status, json.dumps(body).encode())
 
 
 @pytest.fixture
 def server(tmp_path: Path) -> Iterator[tuple[ApiClient, type[_Pages]]]:
     handler = type("_Own", (_Pages,), {"expired": set(), "asked": []})
-    made = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
-    thread = threading.Thread(target=made.serve_forever)
-    thread.start()
-    url = f"http://127.0.0.1:{made.server_address[1]}"
-    yield ApiClient.connect(kubeconfig.write(tmp_path / "kubeconfig", url)), handler
-    made.shutdown()
-    thread.join()
-    made.server_close()
+    with serve(handler) as made:
+        yield ApiClient.connect(kubeconfig.write(tmp_path / "kubeconfig", made.url)), handler
 
 
 def test_all_pages_are_read(server: tuple[ApiClient, type[_Pages]]) -> None:

@@ -1,11 +1,9 @@
 """dra and kubectl renew the token of ``auth-provider: oidc`` alike, so that they can take turns."""
 
 import base64
-import http.server
 import json
 import ssl
 import subprocess
-import threading
 import time
 from urllib.parse import parse_qsl
 
@@ -13,7 +11,7 @@ import pytest
 import yaml
 
 from dra_service.kube.client import ApiClient
-from dra_testing.api.fault_proxy import JsonHandler
+from dra_testing.api.http_stub import JsonHandler, serve
 from dra_testing.programs.command_line import dra
 from testcluster import build, versions
 from testcluster.pki import Authority
@@ -57,15 +55,10 @@ def authority(tmp_path_factory):
 def issuer(authority):
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(*authority[1])
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        server.url = f"https://127.0.0.1:{server.server_port}"
+    with serve(Handler, tls) as server:
         server.endpoint, server.client = f"{server.url}/token", "c:s%26"
         server.tokens, server.issued, server.asked = set(), [], 0
-        server.handle_error = lambda *_: None
-        server.socket = tls.wrap_socket(server.socket, True, do_handshake_on_connect=False)
-        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         yield server
-        server.shutdown()
 
 
 @pytest.fixture

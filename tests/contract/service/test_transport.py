@@ -3,7 +3,6 @@
 import contextlib
 import gzip
 import socketserver
-import threading
 import time
 
 import kubernetes.client
@@ -13,6 +12,7 @@ from dra_core.errors import ApiError, ApiUnavailable, InvalidValue
 from dra_service.kube.client import ApiClient
 from dra_service.kube.credentials import Credentials
 from dra_service.kube.kubeconfig import Target
+from dra_testing.api.http_stub import serve
 from testcluster import kubeconfig
 
 OK = b"HTTP/1.1 200 OK\r\n"
@@ -62,14 +62,11 @@ class Handler(socketserver.StreamRequestHandler):
 
 @pytest.fixture
 def served(tmp_path):
-    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
-        server.connections, server.daemon_threads = 0, True
+    with serve(Handler) as server:
+        server.connections = 0
         server.requests = []
         server.drops = 0
-        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
-        url = f"http://127.0.0.1:{server.server_address[1]}"
-        yield server, ApiClient.connect(kubeconfig.write(tmp_path / "config", url))
-        server.shutdown()
+        yield server, ApiClient.connect(kubeconfig.write(tmp_path / "config", server.url))
 
 
 @pytest.mark.parametrize("name", [name for name in ANSWERS if name != "list"])

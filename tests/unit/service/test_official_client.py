@@ -3,8 +3,6 @@
 import re
 import ssl
 import subprocess
-import threading
-from http.server import ThreadingHTTPServer
 
 import pytest
 from kubernetes import client
@@ -13,7 +11,7 @@ from urllib3.exceptions import MaxRetryError
 from dra_service.kube import official_client
 from dra_service.kube.credentials import Credentials
 from dra_service.kube.kubeconfig import Target
-from dra_testing.api.fault_proxy import JsonHandler
+from dra_testing.api.http_stub import JsonHandler, serve
 from testcluster.repository import REPOSITORY
 
 
@@ -26,11 +24,9 @@ class Echo(JsonHandler):
 def credentials(tmp_path, monkeypatch):
     monkeypatch.setattr(client.Configuration, "_default", None)
     (tmp_path / "token").write_text("first")
-    with ThreadingHTTPServer(("127.0.0.1", 0), Echo) as server:
-        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
-        cluster = {"server": f"http://127.0.0.1:{server.server_port}"}
+    with serve(Echo) as server:
+        cluster = {"server": server.url}
         yield Credentials(Target(cluster, {"tokenFile": str(tmp_path / "token")}))
-        server.shutdown()
 
 
 def test_a_client_that_is_kept_sends_the_renewed_token(credentials, tmp_path):
@@ -76,11 +72,8 @@ def server_with_old_ca(tmp_path, monkeypatch):
     subprocess.run(["sh", "-ec", OLD_CA], cwd=tmp_path, capture_output=True, check=True)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(tmp_path / "server.crt", tmp_path / "server.key")
-    with ThreadingHTTPServer(("127.0.0.1", 0), Echo) as server:
-        server.socket = context.wrap_socket(server.socket, server_side=True)
-        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
-        yield f"https://127.0.0.1:{server.server_port}"
-        server.shutdown()
+    with serve(Echo, context) as server:
+        yield server.url
 
 
 @pytest.mark.slow

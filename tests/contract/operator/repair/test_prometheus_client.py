@@ -1,8 +1,6 @@
 """What the operator makes of the answers of a Prometheus, which a server of the test plays."""
 
 import json
-import threading
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import SimpleNamespace
 
 import pytest
@@ -11,6 +9,7 @@ from dra_core import times
 from dra_core.errors import InvalidValue
 from dra_operator.process import config
 from dra_operator.repair import prometheus
+from dra_testing.api.http_stub import QuietHandler, serve
 
 CLOCK = SimpleNamespace(now=lambda: times.LAST, monotonic=lambda: 0.0)
 THEN = "2026-01-01T00:00:00.123456789Z"
@@ -27,23 +26,18 @@ def alert(uuid="a", since=THEN, **fields):
 
 @pytest.fixture
 def server():
-    class Handler(BaseHTTPRequestHandler):
-        def do_GET(self):
+    class Handler(QuietHandler):
+        def do_GET(self):  # noqa: N802 - http.server's name
             made.requests.append((self.path, self.headers["Authorization"]))
             self.send_response(made.status)
             self.send_header("Location", "/elsewhere")
             self.end_headers()
             self.wfile.write(made.body)
 
-        def log_message(self, *_):
-            pass
-
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as made:
+    with serve(Handler) as made:
         made.status, made.body, made.requests = 200, rules(), []
-        made.url = f"http://127.0.0.1:{made.server_port}/prefix/"
-        threading.Thread(target=made.serve_forever, args=(0.01,), daemon=True).start()
+        made.url += "/prefix/"
         yield made
-        made.shutdown()
 
 
 def ask(source):

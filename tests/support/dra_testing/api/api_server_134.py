@@ -6,14 +6,14 @@ expression, which later versions lack, and no status. The fake server allows eve
 
 from __future__ import annotations
 
-import http.server
+import contextlib
 import json
 import threading
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import parse_qs, urlsplit
 
-from dra_testing.api.fault_proxy import JsonHandler
+from dra_testing.api.http_stub import JsonHandler, serve
 from testcluster import kubeconfig
 
 JSON = dict[str, Any]
@@ -36,15 +36,13 @@ class ApiServer134:
         self.closing = threading.Event()
         self._objects = objects
         handler = type("_Own", (_Handler,), {"server_134": self})
-        self._server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
-        threading.Thread(target=self._server.serve_forever, daemon=True).start()
-        url = f"http://127.0.0.1:{self._server.server_address[1]}"
-        self.kubeconfig = kubeconfig.write(folder / "kubeconfig-1.34", url)
+        self._stack = contextlib.ExitStack()
+        server = self._stack.enter_context(serve(handler))
+        self.kubeconfig = kubeconfig.write(folder / "kubeconfig-1.34", server.url)
 
     def close(self) -> None:
         self.closing.set()
-        self._server.shutdown()
-        self._server.server_close()
+        self._stack.close()
 
     def evicted(self) -> set[str]:
         """Names of the pods for which an eviction was requested."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import http.server
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,6 +10,7 @@ from contextlib import contextmanager
 import pytest
 
 from dra_sandbox.apiserver import ApiServer
+from dra_testing.api import http_stub
 from testcluster.api import Api
 
 
@@ -18,27 +18,15 @@ from testcluster.api import Api
 def kubelet(api: Api, node: str, log: str) -> Iterator[None]:
     """A node whose kubelet returns this log for every container."""
 
-    class Logs(http.server.BaseHTTPRequestHandler):
-        def do_GET(self) -> None:
-            self.send_response(200)
-            self.end_headers()
-            self.wfile.write(f"{self.path}\n{log}".encode())
+    class Logs(http_stub.QuietHandler):
+        def do_GET(self) -> None:  # noqa: N802 - http.server's name
+            self.send(200, f"{self.path}\n{log}".encode())
 
-        def log_message(self, *_arguments: object) -> None:
-            """Disable the log of requests."""
-
-    server = http.server.HTTPServer(("127.0.0.1", 0), Logs)
-    thread = threading.Thread(target=server.serve_forever)
-    thread.start()
-    try:
+    with http_stub.serve(Logs) as server:
         endpoints = {"kubeletEndpoint": {"Port": server.server_port}}
         status = {"daemonEndpoints": endpoints, "conditions": [{"type": "Ready", "status": "True"}]}
         api.ok("POST", "/api/v1/nodes", {"metadata": {"name": node}, "status": status})
         yield
-    finally:
-        server.shutdown()
-        thread.join()
-        server.server_close()
 
 
 @contextmanager

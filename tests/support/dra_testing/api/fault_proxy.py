@@ -24,6 +24,7 @@ from urllib.parse import urlsplit
 
 import yaml
 
+from dra_testing.api.http_stub import JsonHandler
 from testcluster.api import Api
 from testcluster.cluster import Cluster
 from testcluster.pki import Authority
@@ -213,26 +214,6 @@ class _Server(http.server.ThreadingHTTPServer):
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         """Ignore closed connections: clients are killed on purpose."""
-
-
-class JsonHandler(http.server.BaseHTTPRequestHandler):
-    """Handles requests with JSON bodies, and does not log them."""
-
-    protocol_version = "HTTP/1.1"
-
-    def read_body(self) -> bytes:
-        return self.rfile.read(int(self.headers.get("Content-Length") or 0))
-
-    def answer(self, status: int, body: Any, **headers: str) -> None:
-        content = json.dumps(body).encode()
-        self.send_response(status)
-        for name, value in {**headers, "Content-Type": "application/json"}.items():
-            self.send_header(name, value)
-        self.send_header("Content-Length", str(len(content)))
-        self.end_headers()
-        self.wfile.write(content)
-
-    def log_message(self, *_: Any) -> None: ...
 
 
 class _Handler(JsonHandler):

@@ -2,12 +2,11 @@
 
 import base64
 import contextlib
-import http.server
 import json
 import ssl
 import threading
 
-from dra_testing.api.fault_proxy import JsonHandler
+from dra_testing.api.http_stub import JsonHandler, serve
 from testcluster.pki import Authority
 from testcluster.polling import wait_for
 
@@ -32,10 +31,7 @@ def on_evictions(harness, review, **fields):
     authority.create()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(*authority.issue("webhook", user="webhook", addresses=["127.0.0.1"]))
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        server.handle_error = lambda *_: None
-        server.socket = context.wrap_socket(server.socket, server_side=True)
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+    with serve(Handler, context) as server:
         rule = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"]}
         webhook = {
             "name": "guard.example.com",
@@ -44,7 +40,7 @@ def on_evictions(harness, review, **fields):
             "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": harness.name}},
             "rules": [rule | {"resources": ["pods/eviction"]}],
             "clientConfig": {
-                "url": f"https://127.0.0.1:{server.server_port}/",
+                "url": f"{server.url}/",
                 "caBundle": base64.b64encode(authority.certificate.read_bytes()).decode(),
             },
         }
@@ -62,4 +58,3 @@ def on_evictions(harness, review, **fields):
             yield
         finally:
             harness.cluster.api("DELETE", f"{_PATH}/{harness.name}")
-            server.shutdown()

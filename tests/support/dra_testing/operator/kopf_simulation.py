@@ -6,7 +6,6 @@ import threading
 import time
 from collections import Counter
 from datetime import UTC, datetime
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import SimpleNamespace
 from urllib.parse import parse_qsl, urlsplit
 
@@ -18,6 +17,7 @@ from dra_operator.cache.store import Store
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import PODS
 from dra_service.kube.client import ApiClient
+from dra_testing.api.http_stub import QuietHandler, serve
 from testcluster.polling import wait_for
 
 PAGE = 60
@@ -43,14 +43,14 @@ def pod(number, version=1):
     }
 
 
-class ApiServer(BaseHTTPRequestHandler):
+class ApiServer(QuietHandler):
     """Serves pods alone."""
 
-    def do_POST(self):
-        self.rfile.read(int(self.headers["Content-Length"]))
+    def do_POST(self):  # noqa: N802 - http.server's name
+        self.read_body()
         self.answer({"status": {"allowed": True}})
 
-    def do_GET(self):
+    def do_GET(self):  # noqa: N802 - http.server's name
         simulation = self.server.simulation
         url = urlsplit(self.path)
         query = dict(parse_qsl(url.query))
@@ -95,14 +95,7 @@ class ApiServer(BaseHTTPRequestHandler):
 
     def answer(self, *documents, status=200):
         body = "".join(f"{json.dumps(item)}\n" for item in documents).encode()
-        self.send_response(status)
-        self.send_header("Content-Type", "application/json")
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, *_):
-        pass
+        self.send(status, body, **{"Content-Type": "application/json"})
 
 
 class KopfSimulation:
@@ -150,8 +143,8 @@ class KopfSimulation:
 
 @contextlib.contextmanager
 def running(tmp_path, monkeypatch):
-    with ThreadingHTTPServer(("127.0.0.1", 0), ApiServer) as server:
-        cluster = {"server": f"http://127.0.0.1:{server.server_port}"}
+    with serve(ApiServer) as server:
+        cluster = {"server": server.url}
         config = {
             "current-context": "c",
             "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
@@ -164,9 +157,7 @@ def running(tmp_path, monkeypatch):
             monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: made.now))
         monkeypatch.setattr(watches, "_CHECK_INTERVAL", 0.001)
         monkeypatch.setattr(watches.kopf_settings, "PAGE_SIZE", PAGE)
-        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         yield made
         made.watches.stop()
         made.thread.join()
         made.ended.set()
-        server.shutdown()
