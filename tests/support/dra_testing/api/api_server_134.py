@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import parse_qs, urlsplit
 
+from dra_testing.api.discovery import Discovery
 from dra_testing.api.http_stub import JsonHandler, serve
 from testcluster import kubeconfig
 
@@ -25,7 +26,7 @@ _SERVED: Final = {
     f"{_GROUP}/v1": {"resourceclaims": "ResourceClaim", "resourceslices": "ResourceSlice"},
     f"{_GROUP}/v1alpha3": {"devicetaintrules": "DeviceTaintRule"},
 }
-_NAMESPACED: Final = {"pods", "resourceclaims"}
+_DISCOVERY: Final = Discovery("1.34.2", _SERVED)
 
 
 class ApiServer134:
@@ -55,21 +56,15 @@ class ApiServer134:
 
     def answer(self, path: str) -> JSON | None:
         """The response to a GET that is not a watch; None is 404."""
-        if path == "/version":
-            return {"major": "1", "minor": "34", "gitVersion": "v1.34.2"}
-        if path == "/api":
-            return {"kind": "APIVersions", "versions": ["v1"]}
-        if path == "/apis":
-            return {"kind": "APIGroupList", "groups": [_group()]}
-        if path == f"/apis/{_GROUP}":
-            return _group()
+        if document := _DISCOVERY.answer(path):
+            return document
         version, _, rest = path.removeprefix("/apis/").removeprefix("/api/").partition("/")
         if version == _GROUP:
             version, _, rest = rest.partition("/")
             version = f"{_GROUP}/{version}"
         if version not in _SERVED:
             return None
-        return self._resource(version, rest) if rest else _resources(version)
+        return self._resource(version, rest)
 
     def _resource(self, version: str, rest: str) -> JSON | None:
         plural, _, name = rest.partition("/")
@@ -87,26 +82,6 @@ class ApiServer134:
             }
         found = (item for item in items if item["metadata"]["name"] == name)
         return next(({"kind": kind, "apiVersion": version, **item} for item in found), None)
-
-
-def _group() -> JSON:
-    versions = [{"groupVersion": v, "version": v.split("/")[1]} for v in _SERVED if "/" in v]
-    return {"name": _GROUP, "versions": versions, "preferredVersion": versions[0]}
-
-
-def _resources(version: str) -> JSON:
-    verbs = ["create", "delete", "get", "list", "patch", "update", "watch"]
-    resources = [
-        {
-            "name": plural,
-            "singularName": kind.lower(),
-            "namespaced": plural in _NAMESPACED,
-            "kind": kind,
-            "verbs": verbs,
-        }
-        for plural, kind in _SERVED[version].items()
-    ]
-    return {"kind": "APIResourceList", "groupVersion": version, "resources": resources}
 
 
 class _Handler(JsonHandler):

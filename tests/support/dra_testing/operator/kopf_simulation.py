@@ -17,22 +17,13 @@ from dra_operator.cache.store import Store
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import PODS
 from dra_service.kube.client import ApiClient
+from dra_testing.api.discovery import Discovery
 from dra_testing.api.http_stub import QuietHandler, serve
 from testcluster.polling import wait_for
 
 PAGE = 60
 SECONDS_FOR_A_POD = 2
-VERBS = ["list", "watch", "patch"]
-RESOURCES = [
-    {"name": PODS, "singularName": "", "kind": "Pod", "namespaced": True},
-    {"name": "namespaces", "singularName": "", "kind": "Namespace", "namespaced": False},
-]
-DISCOVERY = {
-    "/version": {"major": "1", "minor": "37", "gitVersion": "v1.37.2"},
-    "/api": {"versions": ["v1"]},
-    "/apis": {"groups": []},
-    "/api/v1": {"resources": [item | {"verbs": VERBS} for item in RESOURCES]},
-}
+DISCOVERY = Discovery("1.37.2", {"v1": {PODS: "Pod", "namespaces": "Namespace"}})
 
 
 def pod(number, version=1):
@@ -57,7 +48,8 @@ class ApiServer(QuietHandler):
         if url.path == "/api/v1/pods" and simulation.refuses(query):
             self.answer({"kind": "Status", "code": 500}, status=500)
         elif url.path != "/api/v1/pods":
-            self.answer(DISCOVERY.get(url.path, {}), status=200 if url.path in DISCOVERY else 404)
+            document = DISCOVERY.answer(url.path)
+            self.answer(document or {}, status=200 if document else 404)
         elif "watch" in query:
             simulation.watched_from = query["resourceVersion"]
             self.watch(simulation)
