@@ -5,7 +5,8 @@ from datetime import UTC, datetime
 import pytest
 
 from dra_core import times
-from dra_testing.api.scheduling_harness import RESOURCES, Harness
+from dra_testing.api.namespace import RESOURCES
+from dra_testing.api.scheduling_harness import Harness
 from dra_testing.programs import command_line
 from testcluster.polling import wait_for
 

@@ -14,7 +14,9 @@ from typing import Any
 import pytest
 
 from dra_testing.api.fault_proxy import FaultProxy, administrator
-from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template
+from dra_testing.api.namespace import RESOURCES
+from dra_testing.api.scheduling_harness import Harness
+from dra_testing.objects.builders import from_template
 from dra_testing.operator import operator_process
 from dra_testing.programs import command_line
 from testcluster.cluster import Cluster

@@ -20,8 +20,9 @@ from dra_core.control import maintenance
 from dra_core.repair import device_repair, repair_policy
 from dra_sandbox.sandbox import NodeFolders, Sandbox
 from dra_testing.api.fault_proxy import FaultProxy
-from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
-from dra_testing.objects.builders import resource
+from dra_testing.api.namespace import RESOURCES
+from dra_testing.api.scheduling_harness import Harness
+from dra_testing.objects.builders import from_template, pod_spec, resource
 from dra_testing.programs import command_line
 from testcluster import kubeconfig as kubeconfigs
 from testcluster.api import Api

@@ -16,7 +16,9 @@ import pytest
 
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.pending.progress import explain_pod
-from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template
+from dra_testing.api.namespace import RESOURCES
+from dra_testing.api.scheduling_harness import Harness
+from dra_testing.objects.builders import from_template
 from dra_testing.objects.mistakes import Mistake, mistakes, suggested
 from dra_testing.programs import command_line
 from dra_testing.programs.command_line import Result

@@ -11,9 +11,11 @@ from typing import Any
 import pytest
 
 from dra_sandbox.sandbox import Sandbox
-from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
+from dra_testing.api.namespace import RESOURCES
+from dra_testing.api.scheduling_harness import Harness
 from dra_testing.driver.slice_watcher import declare_node_allocatable
 from dra_testing.objects import builders
+from dra_testing.objects.builders import from_template, pod_spec
 from dra_testing.programs import command_line
 from dra_testing.programs.command_line import write
 from testcluster.cluster import Cluster

@@ -12,7 +12,8 @@ from typing import Any, NamedTuple
 import pytest
 
 from dra_testing.api import appliers
-from dra_testing.api.scheduling_harness import Harness, from_template, pod_spec
+from dra_testing.api.scheduling_harness import Harness
+from dra_testing.objects.builders import from_template, pod_spec
 from dra_testing.programs.command_line import dra, write
 from testcluster.cluster import Cluster
 from testcluster.errors import ClusterError

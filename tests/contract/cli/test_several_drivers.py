@@ -8,8 +8,10 @@ from typing import Any
 import pytest
 
 from dra_sandbox.sandbox import Sandbox
-from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template
+from dra_testing.api.namespace import RESOURCES
+from dra_testing.api.scheduling_harness import Harness
 from dra_testing.driver.node_folders import GO_DRIVER
+from dra_testing.objects.builders import from_template
 from dra_testing.objects.mistakes import Mistake
 from dra_testing.programs import command_line
 from dra_testing.programs.command_line import doctor

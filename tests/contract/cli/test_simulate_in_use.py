@@ -18,7 +18,8 @@ from functools import partial
 import pytest
 
 from dra_testing.api import appliers
-from dra_testing.api.scheduling_harness import RESOURCES, Harness
+from dra_testing.api.namespace import RESOURCES
+from dra_testing.api.scheduling_harness import Harness
 from dra_testing.differential.clusters_in_use import Team
 from dra_testing.plugins.soak import FACTOR, cases
 from dra_testing.programs.command_line import dra, write

@@ -18,7 +18,8 @@ from typing import Any
 
 import pytest
 
-from dra_testing.api.scheduling_harness import RESOURCES, Harness
+from dra_testing.api.namespace import RESOURCES
+from dra_testing.api.scheduling_harness import Harness
 from dra_testing.differential.random_workloads import RandomWorkload
 from dra_testing.differential.role_workloads import KINDS, OBSTACLES, RoleWorkload
 from dra_testing.objects.builders import claim

@@ -6,9 +6,11 @@ import re
 import pytest
 import yaml
 
-from dra_testing.api.scheduling_harness import RESOURCES, Harness, pod_spec
+from dra_testing.api.namespace import RESOURCES
+from dra_testing.api.scheduling_harness import Harness
 from dra_testing.e2e import advice
 from dra_testing.objects import builders
+from dra_testing.objects.builders import pod_spec
 from dra_testing.operator.faulty_operator import LONG
 from dra_testing.operator.kopf_replica import WAYS, HandlersHarness, Replica
 from testcluster import helm

@@ -15,7 +15,7 @@ import yaml
 
 from dra_core.control import maintenance
 from dra_core.repair.repair_policy import PATH
-from dra_testing.api.scheduling_harness import RESOURCES
+from dra_testing.api.namespace import RESOURCES
 from dra_testing.objects.builders import resource, resource_slice
 from dra_testing.operator import operator_process
 from dra_testing.programs.command_line import dra

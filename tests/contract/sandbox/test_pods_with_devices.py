@@ -10,8 +10,9 @@ import pytest
 from dra_sandbox.client import AsyncApiClient
 from dra_testing.api import scheduling_harness
 from dra_testing.api.embedded_api import serve
-from dra_testing.api.scheduling_harness import Harness, from_template
+from dra_testing.api.scheduling_harness import Harness
 from dra_testing.api.scheduling_tests import SchedulingTests
+from dra_testing.objects.builders import from_template, pod_spec
 from testcluster.api import Api
 from testcluster.polling import wait_for
 
@@ -51,7 +52,7 @@ def test_a_hundred_pods_with_claims_take_seconds(harness: Harness) -> None:
 
 def test_a_replica_set_forgets_a_pod_that_it_no_longer_owns(harness: Harness) -> None:
     sets, labels = f"/apis/apps/v1/namespaces/{harness.name}/replicasets", {"app": "a"}
-    template = {"metadata": {"labels": labels}, "spec": scheduling_harness.pod_spec()}
+    template = {"metadata": {"labels": labels}, "spec": pod_spec()}
     spec = {"replicas": 1, "selector": {"matchLabels": labels}, "template": template}
     harness.api("POST", sets, {"metadata": {"name": "a"}, "spec": spec})
     (first,) = wait_for("a pod", harness.pods)

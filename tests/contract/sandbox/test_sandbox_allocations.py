@@ -18,7 +18,8 @@ from dra_core.allocation.allocator.results import allocation_of
 from dra_core.allocation.allocator.search import search
 from dra_core.allocation.reasons import Unschedulable
 from dra_core.wire import claim_from_json, model_codecs, read
-from dra_testing.api.scheduling_harness import RESOURCES, Harness
+from dra_testing.api.namespace import RESOURCES
+from dra_testing.api.scheduling_harness import Harness
 from dra_testing.differential.random_claims import Case
 from dra_testing.plugins.soak import FACTOR
 from testcluster.cluster import Cluster

@@ -8,8 +8,9 @@ import pytest
 
 from dra_sandbox.client import AsyncApiClient
 from dra_testing.api import scheduling_harness
-from dra_testing.api.scheduling_harness import Harness, from_template
+from dra_testing.api.scheduling_harness import Harness
 from dra_testing.api.scheduling_tests import SchedulingTests
+from dra_testing.objects.builders import from_template
 from dra_testing.plugins.suites import on_version
 from testcluster import fixtures
 from testcluster.cluster import Cluster

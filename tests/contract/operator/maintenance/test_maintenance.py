@@ -25,7 +25,9 @@ from dra_core.control.maintenance import KIND, PATH, POLICY_LABEL, TAINT_KEY, Ma
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import Effect
 from dra_sandbox.sandbox import Sandbox
-from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
+from dra_testing.api.namespace import RESOURCES
+from dra_testing.api.scheduling_harness import Harness
+from dra_testing.objects.builders import from_template, pod_spec
 from dra_testing.operator import operator_process
 from dra_testing.plugins.suites import on_version
 from dra_testing.programs import command_line

@@ -8,7 +8,7 @@ import pytest
 
 from dra_core.control import maintenance
 from dra_core.repair import device_repair, repair_policy
-from dra_testing.api.scheduling_harness import RESOURCES
+from dra_testing.api.namespace import RESOURCES
 from dra_testing.objects import builders
 from dra_testing.objects.builders import resource_slice
 from dra_testing.operator import operator_process

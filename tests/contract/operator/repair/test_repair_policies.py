@@ -11,7 +11,7 @@ from dra_cli.commands import drain_progress
 from dra_core.control import maintenance
 from dra_core.repair.repair_policy import KIND, PATH
 from dra_sandbox.sandbox import Sandbox
-from dra_testing.api.scheduling_harness import RESOURCES
+from dra_testing.api.namespace import RESOURCES
 from dra_testing.objects import builders
 from dra_testing.operator import operator_process
 from dra_testing.operator.operator_process import pod_spec

@@ -4,30 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
 import selectors
 import threading
 from collections.abc import Callable, Iterator
-from typing import Any, Protocol
+from typing import Any
 
 from dra_sandbox import controllers, scheduler
 from dra_sandbox.client import AsyncApiClient
+from dra_testing.api.namespace import RESOURCES, ApiNamespace, Call
 from dra_testing.objects import builders
-from testcluster.errors import NotFound
 from testcluster.polling import wait_for
 
-RESOURCES = "/apis/resource.k8s.io/v1"
 #: Seconds within which devices must be attached.
 BINDING_TIMEOUT = 5.0
-_numbers = itertools.count(1)
-
-
-class Call(Protocol):
-    """A function that sends a request to the API server; it raises ApiError."""
-
-    def __call__(
-        self, method: str, path: str, body: Any = None, *, patch: str = "merge"
-    ) -> Any: ...
 
 
 @contextlib.contextmanager
@@ -64,16 +53,12 @@ def _run(
             loop.run_until_complete(asyncio.sleep(0.05))
 
 
-class Harness:
+class Harness(ApiNamespace):
     """Creates a namespace, a DeviceClass and Nodes, with names that no other test uses."""
 
     def __init__(self, api: Call) -> None:
-        self.api = api
-        self.name = f"w{next(_numbers)}"
+        super().__init__(api, "w")
         self.driver = f"{self.name}.example.com"
-        api("POST", "/api/v1/namespaces", {"metadata": {"name": self.name}})
-        account = f"/api/v1/namespaces/{self.name}/serviceaccounts/default"
-        wait_for("the service account exists", lambda: self.found(account))
         api("POST", f"{RESOURCES}/deviceclasses", builders.device_class(self.driver, self.driver))
 
     # -- making objects
@@ -115,37 +100,14 @@ class Harness:
 
     def pod(self, pod_name: str, *claims: dict[str, str], **spec: Any) -> None:
         """Create a pod; ``claims`` are entries of ``spec.resourceClaims``."""
-        body = {"metadata": {"name": pod_name}, "spec": pod_spec(*claims) | spec}
-        self.api("POST", f"/api/v1/namespaces/{self.name}/pods", body)
-
-    def create(self, item: dict[str, Any]) -> None:
-        """Create an object from a manifest, with its status."""
-        core = item["apiVersion"] == "v1"
-        root = "/api/v1" if core else f"/apis/{item['apiVersion']}"
-        if item["kind"] in ("Pod", "ResourceClaim"):
-            root += f"/namespaces/{self.name}"
-        path = f"{root}/{item['kind'].lower()}{'es' if item['kind'].endswith('s') else 's'}"
-        self.api("POST", path, item)
-        if status := item.get("status"):
-            self.api("PATCH", f"{path}/{item['metadata']['name']}/status", {"status": status})
+        body = {"metadata": {"name": pod_name}, "spec": builders.pod_spec(*claims, **spec)}
+        self.api("POST", self._pods, body)
 
     # -- reading objects
 
-    def found(self, path: str) -> Any:
-        """The object; None if it does not exist."""
-        try:
-            return self.api("GET", path)
-        except NotFound:
-            return None
-
-    def read(self, resource: str, name: str) -> Any:
-        """A pod or ResourceClaim; None if it does not exist."""
-        root = "/api/v1" if resource == "pods" else RESOURCES
-        return self.found(f"{root}/namespaces/{self.name}/{resource}/{name}")
-
     def pods(self) -> list[Any]:
         """All pods that are not being deleted."""
-        items = self.api("GET", f"/api/v1/namespaces/{self.name}/pods")["items"]
+        items = self.api("GET", self._pods)["items"]
         return [pod for pod in items if "deletionTimestamp" not in pod["metadata"]]
 
     def events(self, reason: str) -> list[str]:
@@ -183,32 +145,3 @@ class Harness:
             return str(found["message"])
 
         return wait_for(f"pod {pod} is unschedulable: {texts}", probe)
-
-    # -- replacing the kubelet
-
-    def set_phase(self, pod: str, phase: str = "Running") -> None:
-        """Set the phase of the pod; a running pod is also ready."""
-        ready = "True" if phase == "Running" else "False"
-        status = {"phase": phase, "conditions": [{"type": "Ready", "status": ready}]}
-        path = f"/api/v1/namespaces/{self.name}/pods/{pod}/status"
-        self.api("PATCH", path, {"status": status}, patch="strategic")
-
-    def delete_pod(self, pod: str) -> None:
-        """Delete a pod without a grace period."""
-        path = f"/api/v1/namespaces/{self.name}/pods/{pod}"
-        self.api("DELETE", path, {"gracePeriodSeconds": 0})
-
-
-def pod_spec(*claims: dict[str, str]) -> dict[str, Any]:
-    """The spec of a pod whose container uses all claims."""
-    container = {
-        "name": "main",
-        "image": "example.com/none",
-        "resources": {"claims": [{"name": claim["name"]} for claim in claims]},
-    }
-    return {"containers": [container], "resourceClaims": list(claims)}
-
-
-def from_template(template: str, name: str = "gpu") -> dict[str, str]:
-    """An entry of ``spec.resourceClaims``."""
-    return {"name": name, "resourceClaimTemplateName": template}

@@ -6,8 +6,10 @@ from typing import Any
 
 import pytest
 
-from dra_testing.api.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
+from dra_testing.api.namespace import RESOURCES
+from dra_testing.api.scheduling_harness import Harness
 from dra_testing.objects import builders
+from dra_testing.objects.builders import from_template, pod_spec
 from testcluster.errors import ApiError, NotFound
 from testcluster.polling import wait_for
 

@@ -6,9 +6,9 @@ import copy
 import random
 from typing import Any
 
-from dra_testing.api.scheduling_harness import Harness, from_template, pod_spec
+from dra_testing.api.scheduling_harness import Harness
 from dra_testing.differential.random_workloads import HOST, NOT_READY
-from dra_testing.objects.builders import resource
+from dra_testing.objects.builders import from_template, pod_spec, resource
 
 #: What charts write, and the API server drops, completes or spells in another way.
 POD_FIELDS: dict[str, Any] = {

@@ -5,7 +5,8 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from dra_testing.api.scheduling_harness import Harness, from_template, pod_spec
+from dra_testing.api.scheduling_harness import Harness
+from dra_testing.objects.builders import from_template, pod_spec
 from testcluster.polling import wait_for
 
 HOST = "kubernetes.io/hostname"

@@ -5,8 +5,8 @@ Their controllers do not run. The pods are made here, with the labels that their
 
 import random
 
-from dra_testing.api.scheduling_harness import Harness, from_template, pod_spec
-from dra_testing.objects.builders import resource
+from dra_testing.api.scheduling_harness import Harness
+from dra_testing.objects.builders import from_template, pod_spec, resource
 
 #: The label that a Job, a group or the whole workload has in common.
 KINDS = {

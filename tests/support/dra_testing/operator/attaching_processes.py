@@ -14,9 +14,10 @@ from typing import Any
 
 from dra_core.control.temporary_taints import NAME_PREFIXES
 from dra_fabric_client import Attachment, Client
+from dra_testing.api.namespace import ApiNamespace
 from dra_testing.objects import builders
 from dra_testing.operator import operator_process
-from dra_testing.operator.operator_process import GROUP, NamespaceHarness, Operator
+from dra_testing.operator.operator_process import GROUP, Operator
 from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
@@ -96,13 +97,14 @@ def operator(
     return Operator(cluster, log, *flags, *arguments, **options)
 
 
-class AttachingHarness(NamespaceHarness):
+class AttachingHarness(ApiNamespace):
     """Creates slices, and pods and claims in a new namespace."""
 
-    claim = NamespaceHarness.read_claim
+    claim = ApiNamespace.read_claim
 
     def __init__(self, cluster: Cluster) -> None:
-        super().__init__(cluster, "bind")
+        super().__init__(cluster.api, "bind-")
+        self.cluster = cluster
 
     def slice(self, count: int, driver: str = DRIVER, *more: str, **fields: Any) -> None:
         """Create or replace the pool of a fabric with this many devices."""
@@ -153,9 +155,6 @@ class AttachingHarness(NamespaceHarness):
         """Empty until the pod is bound."""
         found = self.cluster.api("GET", f"{self._pods}/{pod}")
         return str(found["spec"].get("nodeName") or "")
-
-    def delete_pod(self, pod: str) -> None:
-        self.cluster.api("DELETE", f"{self._pods}/{pod}", {"gracePeriodSeconds": 0})
 
     def delete_claim(self, name: str) -> None:
         self.cluster.api("DELETE", f"{self._claims}/{name}")

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from dra_core.repair import device_repair, repair_policy
+from dra_testing.api.namespace import ApiNamespace
 from dra_testing.objects import builders
 from dra_testing.programs.program import Program
 from testcluster import fixtures
@@ -101,33 +102,12 @@ def pod_spec(claim: str) -> dict[str, Any]:
     }
 
 
-class NamespaceHarness:
-    """A new namespace for pods and claims."""
-
-    def __init__(self, cluster: Cluster, prefix: str) -> None:
-        self.cluster = cluster
-        self.name = f"{prefix}-{next(_numbers)}"
-        cluster.api("POST", "/api/v1/namespaces", {"metadata": {"name": self.name}})
-        account = f"/api/v1/namespaces/{self.name}/serviceaccounts/default"
-        wait_for("the service account exists", lambda: cluster.api("GET", account))
-        self._pods = f"/api/v1/namespaces/{self.name}/pods"
-        self._claims = f"{GROUP}/namespaces/{self.name}/resourceclaims"
-
-    def read_claim(self, name: str) -> Any:
-        return self.cluster.api("GET", f"{self._claims}/{name}")
-
-    def _events(self, about: str, namespace: str = "") -> list[dict[str, Any]]:
-        path = f"/apis/events.k8s.io/v1/namespaces/{namespace or self.name}/events"
-        return [
-            e for e in self.cluster.api("GET", path)["items"] if e["regarding"].get("name") == about
-        ]
-
-
-class EvictionHarness(NamespaceHarness):
+class EvictionHarness(ApiNamespace):
     """Creates pods, claims, taint rules and slices, in a new namespace and a new pool."""
 
     def __init__(self, cluster: Cluster, folder: Path) -> None:
-        super().__init__(cluster, "evict")
+        super().__init__(cluster.api, "evict-")
+        self.cluster = cluster
         self.folder = folder
         minor = int(cluster.version.split(".")[1])
         version = "v1" if minor >= 37 else "v1beta2"
