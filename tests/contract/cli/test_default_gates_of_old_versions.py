@@ -9,6 +9,7 @@ import yaml
 
 from dra_testing.api import embedded_api
 from dra_testing.api.fault_proxy import FaultProxy
+from dra_testing.objects import builders
 from dra_testing.objects.builders import claim, request
 from dra_testing.plugins.suites import on_version
 from dra_testing.programs import command_line
@@ -117,8 +118,7 @@ def test_copies_are_one_row_and_an_unplugged_one_is_reported(cluster, short_path
     wait_for("one row", lambda: rows() == ["zero free 3 of 3 copies free"], 60.0)
     claims = f"{GROUP}/namespaces/default/resourceclaims"
     made = cluster.api.ok("POST", claims, claim("c", request("r", "host-zero")))
-    results = [{"request": "r", "driver": DRIVER, "pool": "n", "device": "zero-share-2"}]
-    made["status"] = {"allocation": {"devices": {"results": results}}}
+    made["status"] = builders.allocated(builders.result(DRIVER, "n", "zero-share-2"))
     cluster.api.ok("PUT", f"{claims}/c/status", made)
     assert rows() == ["zero shared 2 of 3 copies free"]
     assert len(json.loads(cluster.dra("devices", "-o", "json")[1])["devices"]) == 3

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from dra_testing.objects import builders
 from dra_testing.programs.command_line import dra
 from testcluster import packages
 from testcluster.errors import Unavailable
@@ -52,12 +53,10 @@ def slices(tmp_path: Path) -> Path:
     """Two nodes; a device has an attribute with HTML."""
     items = []
     for node, model in (("node-1", "A100"), ("node-2", HOSTILE)):
-        pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
-        device = {"name": f"gpu-{node}", "attributes": {"model": {"string": model}}}
-        device |= {"taints": [{"key": "hot", "effect": "NoSchedule"}]} if model == HOSTILE else {}
-        spec = {"driver": "gpu.example.com", "pool": pool, "nodeName": node, "devices": [device]}
-        kind = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice"}
-        items.append({**kind, "metadata": {"name": node}, "spec": spec})
+        device = builders.device(f"gpu-{node}", {"model": model})
+        if model == HOSTILE:
+            device["taints"] = [builders.taint("hot", "NoSchedule")]
+        items.append(builders.resource_slice(node, device, name=node))
     file = tmp_path / "slices.json"
     file.write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
     return file

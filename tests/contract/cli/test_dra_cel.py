@@ -19,6 +19,7 @@ import pytest
 
 from dra_testing.cel import golden_answers, hostile_expressions
 from dra_testing.cel.comparison import verdict
+from dra_testing.objects import builders
 from dra_testing.programs.command_line import Result, dra
 from dra_testing.programs.process_figures import processor
 
@@ -270,18 +271,7 @@ class TestDevice:
 
 
 def slice_(pool: str, *devices: JSON, driver: str = DRIVER) -> JSON:
-    spec = {
-        "driver": driver,
-        "nodeName": "n1",
-        "pool": {"name": pool, "generation": 1, "resourceSliceCount": 1},
-        "devices": list(devices),
-    }
-    return {
-        "apiVersion": "resource.k8s.io/v1",
-        "kind": "ResourceSlice",
-        "metadata": {"name": f"{pool}-{driver}"},
-        "spec": spec,
-    }
+    return builders.resource_slice("n1", *devices, driver=driver, pool=pool)
 
 
 def gpu(name: str, model: str | None = None) -> JSON:

@@ -22,6 +22,7 @@ from dra_sandbox.sandbox import NodeFolders, Sandbox
 from dra_testing.api.fault_proxy import FaultProxy
 from dra_testing.api.namespace import RESOURCES
 from dra_testing.api.scheduling_harness import Harness
+from dra_testing.objects import builders
 from dra_testing.objects.builders import from_template, pod_spec, resource
 from dra_testing.programs import command_line
 from testcluster import kubeconfig as kubeconfigs
@@ -81,11 +82,8 @@ class Ailing:
     def claim(self, name: str, pool: str, device: str, **metadata: Any) -> str:
         """Create a claim with an allocated device, which no pod uses."""
         path = f"{RESOURCES}/namespaces/{self.harness.name}/resourceclaims"
-        request = self.harness.request()
-        spec = {"devices": {"requests": [request]}}
-        self.harness.api("POST", path, {"metadata": {"name": name, **metadata}, "spec": spec})
-        result = {"request": "gpu", "driver": self.harness.driver, "pool": pool, "device": device}
-        status = {"allocation": {"devices": {"results": [result]}}}
+        self.harness.api("POST", path, builders.claim(name, self.harness.request(), **metadata))
+        status = builders.allocated(builders.result(self.harness.driver, pool, device, "gpu"))
         self.harness.api("PATCH", f"{path}/{name}/status", {"status": status})
         return f"ResourceClaim {self.harness.name}/{name}"
 
@@ -127,8 +125,8 @@ def make_ill(ailing: Ailing) -> None:
     fails = "device.attributes['none.example.com'].model == 'x'"
     expect("class-fails", ailing.device_class(f"{name}-fails", fails))
     selector = {"driver": harness.driver, "device": "none"}
-    rule = {"deviceSelector": selector, "taint": {"key": "bad", "effect": "NoSchedule"}}
-    harness.api("POST", f"{RESOURCES}/devicetaintrules", {"metadata": {"name": name}, "spec": rule})
+    rule = builders.taint_rule(name, selector, builders.taint("bad", "NoSchedule"))
+    harness.api("POST", f"{RESOURCES}/devicetaintrules", rule)
     expect("rule-without-devices", f"DeviceTaintRule {name}")
 
     expect("claim-unused", ailing.claim("tainted", name, "gpu-1"))
@@ -198,10 +196,9 @@ def test_a_restored_rule_without_its_maintenance(embedded_api, tmp_path):
     owner = {**maintenance.KIND, "name": "not-collected", "uid": "1"}
     for name, owners in (("restored", []), ("lost", []), ("not-collected", [owner])):
         taint = {"key": maintenance.TAINT_KEY, "value": name, "effect": "NoSchedule"}
-        rule = {
-            "metadata": {"name": f"dragoman-maintenance-{name}", "ownerReferences": owners},
-            "spec": {"deviceSelector": {"driver": "a.io"}, "taint": taint},
-        }
+        rule = builders.taint_rule(
+            f"dragoman-maintenance-{name}", {"driver": "a.io"}, taint, ownerReferences=owners
+        )
         api.ok("POST", "/apis/resource.k8s.io/v1/devicetaintrules", rule)
 
     report, _ = on_cluster(kubeconfigs.write(tmp_path / "config", embedded_api.url))

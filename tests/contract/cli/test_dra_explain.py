@@ -18,6 +18,7 @@ from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.pending.progress import explain_pod
 from dra_testing.api.namespace import RESOURCES
 from dra_testing.api.scheduling_harness import Harness
+from dra_testing.objects import builders
 from dra_testing.objects.builders import from_template
 from dra_testing.objects.mistakes import Mistake, mistakes, suggested
 from dra_testing.programs import command_line
@@ -114,9 +115,10 @@ def test_a_device_tainted_by_a_rule_names_the_rule_and_a_toleration(explained: E
     harness = explained.harness
     harness.slice(explained.node, "gpu-0")
     taint = {"key": "example.com/bad", "effect": "NoSchedule"}
-    spec = {"deviceSelector": {"driver": explained.driver}, "taint": taint}
     rules = f"{RESOURCES}/devicetaintrules"
-    harness.api("POST", rules, {"metadata": {"name": harness.name}, "spec": spec})
+    harness.api(
+        "POST", rules, builders.taint_rule(harness.name, {"driver": explained.driver}, taint)
+    )
     harness.template("one", harness.request())
     harness.pod("train", from_template("one"), **ANYWHERE)
     explained.pod(

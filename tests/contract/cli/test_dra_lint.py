@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from dra_testing.objects import builders
 from dra_testing.programs import process_figures
 from dra_testing.programs.command_line import Result, dra
 from testcluster.repository import REPOSITORY
@@ -481,20 +482,12 @@ def test_an_object_that_cannot_be_decoded_does_not_hide_the_others() -> None:
 
 
 def slice_(name: str, driver: str, devices: list[dict[str, Any]]) -> dict[str, Any]:
-    pool = {"name": name, "generation": 1, "resourceSliceCount": 1}
-    spec = {"driver": driver, "nodeName": "n1", "pool": pool, "devices": devices}
-    return wrapped("ResourceSlice", name, spec)
+    return builders.resource_slice("n1", *devices, driver=driver, name=name, pool=name)
 
 
 def claim(*expressions: str) -> dict[str, Any]:
-    selectors = [{"cel": {"expression": text}} for text in expressions]
-    request = {"name": "r", "exactly": {"deviceClassName": "gpu", "selectors": selectors}}
-    return wrapped("ResourceClaim", "c", {"devices": {"requests": [request]}})
-
-
-def wrapped(kind: str, name: str, spec: object) -> dict[str, Any]:
-    v1 = "resource.k8s.io/v1"
-    return {"apiVersion": v1, "kind": kind, "metadata": {"name": name}, "spec": spec}
+    request = builders.request("r", "gpu", selectors=builders.selectors(*expressions))
+    return builders.claim("c", request)
 
 
 def together(*objects: dict[str, Any]) -> str:
@@ -515,7 +508,9 @@ def findings(*objects: dict[str, Any], arguments: tuple[str, ...] = ()) -> list[
 
 def test_a_selector_that_fails_on_a_device_is_reported_with_device_and_hint() -> None:
     """An error is not "no match": the scheduler would give up on the claim, on all nodes."""
-    (found,) = findings(AB, wrapped("DeviceClass", "gpu", {}), claim(f"{OWN}.model == 'x'"))
+    (found,) = findings(
+        AB, builders.resource("DeviceClass", "gpu", {}), claim(f"{OWN}.model == 'x'")
+    )
     assert (found["level"], found["type"]) == ("warning", "selector-error")
     assert (found["object"], found["field"]) == ("ResourceClaim c", SELECTOR)
     for part in ("gpu.example.com/p/b", "no such key: model", "has(…)", "1 of 2 devices have"):
@@ -537,7 +532,7 @@ def test_a_class_must_guard_for_its_driver() -> None:
 
     def class_(*expressions: str) -> dict[str, Any]:
         selectors = [{"cel": {"expression": text}} for text in expressions]
-        return wrapped("DeviceClass", "gpu", {"selectors": selectors})
+        return builders.resource("DeviceClass", "gpu", {"selectors": selectors})
 
     (found,) = findings(gpu, nic, class_("true"), request)
     assert "fails on 1 of 2 devices, on nic.example.com/q/eth0" in found["message"]
@@ -624,7 +619,9 @@ def test_costly_selectors_beside_many_devices_end() -> None:
     """The cost is below the limit for each device, but there are many devices."""
     many = [slice_(f"p{n}", DRIVER, [{"name": f"d{i}"} for i in range(128)]) for n in range(40)]
     began = time.process_time()
-    found = findings(*many, wrapped("DeviceClass", "gpu", {}), claim(loops(5)), claim("false"))
+    found = findings(
+        *many, builders.resource("DeviceClass", "gpu", {}), claim(loops(5)), claim("false")
+    )
     assert time.process_time() - began < 30.0
     assert {f["type"] for f in found} == {"selector-timeout"}
     assert "of 5120 devices only: time limit exceeded" in found[0]["message"]
@@ -632,7 +629,7 @@ def test_costly_selectors_beside_many_devices_end() -> None:
 
 LACKING: dict[str, tuple[dict[str, Any], list[tuple[str, str]]]] = {
     "a generation": (
-        wrapped(
+        builders.resource(
             "ResourceSlice",
             "s",
             {
@@ -646,7 +643,7 @@ LACKING: dict[str, tuple[dict[str, Any], list[tuple[str, str]]]] = {
     ),
     "a capacity's value": (slice_("s", DRIVER, [{"name": "a", "capacity": {"x": {}}}]), []),
     "a counter's value": (
-        wrapped(
+        builders.resource(
             "ResourceSlice",
             "s",
             {
@@ -663,14 +660,14 @@ LACKING: dict[str, tuple[dict[str, Any], list[tuple[str, str]]]] = {
         [("spec.devices[0].name", "FieldValueInvalid")],
     ),
     "a pool": (
-        wrapped("ResourceSlice", "s", {"driver": DRIVER, "nodeName": "n1"}),
+        builders.resource("ResourceSlice", "s", {"driver": DRIVER, "nodeName": "n1"}),
         [
             ("spec.pool.name", "FieldValueRequired"),
             ("spec.pool.resourceSliceCount", "FieldValueInvalid"),
         ],
     ),
     "the name of a request": (
-        wrapped(
+        builders.resource(
             "ResourceClaim",
             "c",
             {"devices": {"requests": [{"exactly": {"deviceClassName": "gpu"}}]}},
@@ -678,10 +675,12 @@ LACKING: dict[str, tuple[dict[str, Any], list[tuple[str, str]]]] = {
         [("spec.devices.requests[0].name", "FieldValueInvalid")],
     ),
     "a class": (
-        wrapped("ResourceClaim", "c", {"devices": {"requests": [{"name": "r", "exactly": {}}]}}),
+        builders.resource(
+            "ResourceClaim", "c", {"devices": {"requests": [{"name": "r", "exactly": {}}]}}
+        ),
         [("spec.devices.requests[0].exactly.deviceClassName", "FieldValueRequired")],
     ),
-    "a spec": (wrapped("ResourceClaim", "c", None), []),
+    "a spec": (builders.resource("ResourceClaim", "c", None), []),
     "the effect of a taint": (
         slice_("s", DRIVER, [{"name": "a", "taints": [{"key": "k"}]}]),
         [("spec.devices[0].taints[0].effect", "FieldValueRequired")],
@@ -709,13 +708,16 @@ def test_there_are_warnings_about_objects_without_defaults() -> None:
 @pytest.mark.parametrize(
     ("data", "place"),
     [
-        (wrapped("ResourceSlice", "s", {"driver": 5}), "spec.driver"),
-        (wrapped("ResourceSlice", "s", 5), "spec"),
+        (builders.resource("ResourceSlice", "s", {"driver": 5}), "spec.driver"),
+        (builders.resource("ResourceSlice", "s", 5), "spec"),
         ({**AB, "metadata": {"name": "s", "labels": {"a": 5}}}, "metadata.labels[a]"),
         ({**AB, "metadata": {"name": "s", "finalizers": [{}]}}, "metadata.finalizers[0]"),
         ({**claim(), "metadata": {"name": "s", "finalizers": [{}]}}, "metadata.finalizers[0]"),
         ({**claim(), "status": {"reservedFor": 5}}, "status.reservedFor"),
-        (wrapped("ResourceClaim", "c", {"devices": {"requests": {}}}), "spec.devices.requests"),
+        (
+            builders.resource("ResourceClaim", "c", {"devices": {"requests": {}}}),
+            "spec.devices.requests",
+        ),
     ],
 )
 def test_objects_that_the_server_cannot_decode(data: dict[str, Any], place: str) -> None:

@@ -6,6 +6,7 @@ from importlib.resources import files
 import pytest
 import yaml
 
+from dra_testing.objects import builders
 from dra_testing.objects.builders import resource_slice
 from dra_testing.programs.command_line import dra
 from testcluster import kubeconfig
@@ -18,7 +19,7 @@ UUID = "GPU-5e1f9a0c"
 def device(name, address="", **texts):
     if address:
         texts["resource.kubernetes.io/pciBusID"] = address
-    return {"name": name, "attributes": {key: {"string": text} for key, text in texts.items()}}
+    return builders.device(name, texts)
 
 
 class Cluster:

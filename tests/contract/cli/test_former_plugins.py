@@ -2,6 +2,7 @@
 
 import pytest
 
+from dra_testing.objects import builders
 from dra_testing.programs.command_line import doctor, dra
 from testcluster import kubeconfig
 from testcluster.api import Api
@@ -13,13 +14,8 @@ MESSAGE = "endpoint not found in cache for a registered resource: devic.es/tun"
 
 def pod(name, node="n1", **status):
     container = {"name": "a", "image": "x", "resources": {"limits": {"devic.es/tun": "1"}}}
-    return {
-        "apiVersion": "v1",
-        "kind": "Pod",
-        "metadata": {"name": name, "namespace": "default"},
-        "spec": {"nodeName": node, "containers": [container]},
-        "status": {"phase": "Running", **status},
-    }
+    spec = {"nodeName": node, "containers": [container]}
+    return builders.pod(name, spec, namespace="default", status={"phase": "Running", **status})
 
 
 @pytest.mark.slow(keep=1)

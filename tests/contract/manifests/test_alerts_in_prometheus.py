@@ -234,10 +234,10 @@ def check_failures(site):
 
 def check_dashboard(site):
     device = {"name": "far", "bindingConditions": ["Ready"], "bindingFailureConditions": ["Failed"]}
-    spec = {"driver": "fabric.example.com", "nodeName": NODE, "devices": [device]}
-    spec["pool"] = {"name": "fabric", "generation": 1, "resourceSliceCount": 1}
-    kind = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice"}
-    site.sandbox.apply({**kind, "metadata": {"name": "fabric"}, "spec": spec})
+    published = builders.resource_slice(
+        NODE, device, driver="fabric.example.com", name="fabric", pool="fabric"
+    )
+    site.sandbox.apply(published)
     site.sandbox.apply(builders.device_class("fabric", "fabric.example.com"))
     for name in ("first", "second"):  # one waits for the condition, and one for a device
         site.create_pod(name, "fabric")

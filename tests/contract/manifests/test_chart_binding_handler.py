@@ -59,9 +59,7 @@ def publish(cluster, devices_by_driver):
     node = harness.node()
     for driver, devices in devices_by_driver.items():
         cluster.api("POST", f"{RESOURCES}/deviceclasses", builders.device_class(driver, driver))
-        pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
-        spec = {"driver": driver, "pool": pool, "nodeName": node, "devices": devices}
-        body = {"metadata": {"name": driver}, "spec": spec}
+        body = builders.resource_slice(node, *devices, driver=driver, name=driver)
         cluster.api("POST", f"{RESOURCES}/resourceslices", body)
 
 

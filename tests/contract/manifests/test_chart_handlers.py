@@ -9,6 +9,7 @@ from dra_core.errors import ApiForbidden, ApiInvalid
 from dra_core.wire.reduced import CONFIRMED
 from dra_operator.process import config
 from dra_service.kube.client import MERGE, ApiClient
+from dra_testing.objects import builders
 from dra_testing.operator.kopf_replica import HANDLER, WAYS, HandlersHarness, Replica
 from testcluster import helm
 from testcluster.errors import ClusterError
@@ -81,11 +82,8 @@ def account(cluster):
 
 
 def create_rule(cluster, name, **metadata):
-    spec = {
-        "deviceSelector": {"driver": "a.example.com"},
-        "taint": {"key": "a", "effect": "NoExecute"},
-    }
-    cluster.api("POST", RULES, {"metadata": {"name": name, **metadata}, "spec": spec})
+    rule = builders.taint_rule(name, {"driver": "a.example.com"}, builders.taint("a"), **metadata)
+    cluster.api("POST", RULES, rule)
 
 
 @pytest.mark.parametrize("name", ["by-a-person", "dragoman-own"])

@@ -16,6 +16,7 @@ from dra_core.allocation.reasons import SelectorFailed, Unschedulable
 from dra_core.wire import claim_from_json, model_codecs, read
 from dra_sandbox.scheduler.nodes import Usage
 from dra_sandbox.scheduler.placement import place
+from dra_testing.objects import builders
 
 DRIVER = "gpu.example.com"
 NODE = {
@@ -38,13 +39,8 @@ def devices_with(*devices: dict[str, Any], count: int = 1, **spec: Any) -> Devic
     found = Devices()
     pool = {"name": "node-1", "generation": 1, "resourceSliceCount": count}
     body = {"driver": DRIVER, "pool": pool, "nodeName": "node-1", "devices": list(devices), **spec}
-    found.slice_changed("ADDED", slice_of("slice-1", body))
+    found.slice_changed("ADDED", builders.resource("ResourceSlice", "slice-1", body))
     return found
-
-
-def slice_of(name: str, spec: dict[str, Any]) -> dict[str, Any]:
-    kind = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice"}
-    return {**kind, "metadata": {"name": name}, "spec": spec}
 
 
 def chosen(devices: Devices, *requests: dict[str, Any], **more: Any) -> list[tuple[str, str]]:
@@ -62,8 +58,7 @@ def chosen(devices: Devices, *requests: dict[str, Any], **more: Any) -> list[tup
 
 
 def allocated(device: str, **more: Any) -> dict[str, Any]:
-    result = {"request": "r", "driver": DRIVER, "pool": "node-1", "device": device, **more}
-    return {"devices": {"results": [result]}}
+    return builders.allocated(builders.result(DRIVER, "node-1", device, **more))["allocation"]
 
 
 def test_a_request_for_all_devices_fails_if_one_is_in_use() -> None:
@@ -80,7 +75,7 @@ def test_a_selector_that_fails_on_another_suitable_node_ends_scheduling() -> Non
     devices = devices_with({"name": "a", "attributes": {"model": {"string": "A100"}}})
     pool = {"name": "node-2", "generation": 1, "resourceSliceCount": 1}
     spec = {"driver": DRIVER, "pool": pool, "nodeName": "node-2", "devices": [{"name": "b"}]}
-    devices.slice_changed("ADDED", slice_of("slice-2", spec))
+    devices.slice_changed("ADDED", builders.resource("ResourceSlice", "slice-2", spec))
     cluster: Any = SimpleNamespace(classes={"gpu": CLASS}, devices=devices, usage=Usage())
     cluster.nodes = {f"node-{i}": {**NODE, "metadata": {"name": f"node-{i}"}} for i in (1, 2)}
 
@@ -118,7 +113,7 @@ def test_shared_counters_limit_the_combinations_of_devices() -> None:
     pool = {"name": "node-1", "generation": 1, "resourceSliceCount": 2}
     card = {"name": "card", "counters": {"memory": {"value": "8Gi"}}}
     spec = {"driver": DRIVER, "pool": pool, "nodeName": "node-1", "sharedCounters": [card]}
-    devices.slice_changed("ADDED", slice_of("slice-2", spec))
+    devices.slice_changed("ADDED", builders.resource("ResourceSlice", "slice-2", spec))
     two = {"name": "r", "exactly": {"count": 2}}
     assert chosen(devices, two) == [("r", "half-1"), ("r", "half-2")]
 

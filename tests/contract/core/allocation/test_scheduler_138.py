@@ -13,6 +13,7 @@ import pytest
 from dra_core.cluster.snapshot import HEADER
 from dra_core.wire.pods import condition_of
 from dra_core.workloads import quotas
+from dra_testing.objects import builders
 from dra_testing.objects.builders import device_class, request, resource
 from dra_testing.plugins.suites import on_version
 from dra_testing.programs.command_line import dra, write
@@ -347,8 +348,7 @@ def test_devices_shows_a_share_with_the_drivers_domain(tmp_path):
 
 def replicated(case, kind, own_cpu, **fields):
     """A template for one device, and a workload whose pods use it."""
-    spec = {"spec": {"devices": {"requests": [request("r", case.driver)]}}}
-    template = resource("ResourceClaimTemplate", "t", spec, namespace=case.name)
+    template = builders.template("t", request("r", case.driver), namespace=case.name)
     case.uses("t", resources={"requests": {"cpu": own_cpu}})
     pod = case.pod["spec"] | {"resourceClaims": [{"name": "t", "resourceClaimTemplateName": "t"}]}
     spec = {"template": {"metadata": {"labels": {"app": "work"}}, "spec": pod}, **fields}
@@ -523,8 +523,7 @@ def test_the_real_controller_and_a_toleration_without_an_effect(make_control_pla
         return "deletionTimestamp" in cluster.api("GET", f"{path_of(case.pod)}/new")["metadata"]
 
     for case in (tolerant, other):
-        spec = {"deviceSelector": {"driver": case.driver}, "taint": taint}
-        rule = resource("DeviceTaintRule", case.name, spec)
+        rule = builders.taint_rule(case.name, {"driver": case.driver}, taint)
         cluster.api("POST", path_of(rule), rule)
     wait_for("the pod without a toleration is evicted", lambda: is_evicted(other))
     wait_for("the other is decided", lambda: is_evicted(tolerant) == (version == "1.37"))

@@ -33,6 +33,7 @@ from dra_testing.differential.server_validation import (
     difference,
     path_of,
 )
+from dra_testing.objects import builders
 from dra_testing.plugins.soak import FACTOR
 from dra_testing.plugins.suites import on_version
 from testcluster import versions
@@ -155,12 +156,7 @@ class Objects:
 
 
 def a_class(name: str, selectors: list[JSON]) -> JSON:
-    return {
-        "apiVersion": "resource.k8s.io/v1",
-        "kind": "DeviceClass",
-        "metadata": {"name": name},
-        "spec": {"selectors": selectors},
-    }
+    return builders.resource("DeviceClass", name, {"selectors": selectors})
 
 
 def problems_of(result: CheckedWrite, server: Server) -> list[Problem]:

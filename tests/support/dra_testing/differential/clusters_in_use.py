@@ -8,7 +8,8 @@ from typing import Any
 
 from dra_testing.api.scheduling_harness import Harness
 from dra_testing.differential.random_workloads import HOST, NOT_READY
-from dra_testing.objects.builders import from_template, pod_spec, resource
+from dra_testing.objects import builders
+from dra_testing.objects.builders import from_template, pod_spec
 
 #: What charts write, and the API server drops, completes or spells in another way.
 POD_FIELDS: dict[str, Any] = {
@@ -145,11 +146,9 @@ class Team:
         name = self._dice.choice(names)
         (claim,) = self.harness.claims_of(name).values()
         result = claim["status"]["allocation"]["devices"]["results"][0]
-        spec = {
-            "deviceSelector": {key: result[key] for key in ("driver", "pool", "device")},
-            "taint": {"key": "example.com/failed", "effect": "NoExecute"},
-        }
-        self.harness.create(resource("DeviceTaintRule", self.harness.name, spec))
+        selector = {key: result[key] for key in ("driver", "pool", "device")}
+        taint = builders.taint("example.com/failed")
+        self.harness.create(builders.taint_rule(self.harness.name, selector, taint))
 
     def change(self) -> None:
         """Edits one or two manifests, or adds one."""

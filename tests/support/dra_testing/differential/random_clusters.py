@@ -6,9 +6,10 @@ import random
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from dra_testing.objects.builders import allocated, resource
+
 JSON = dict[str, Any]
 
-V1: Final = "resource.k8s.io/v1"
 GPU, NIC = "gpu.example.com", "nic.example.com"
 #: Feature gates by their names in ``structured.Features``.
 FEATURES: Final = {
@@ -32,10 +33,6 @@ _STABLE: Final = (
 )
 _ALPHA: Final = ("Compatibility", "Derived", "ListType", "Operations")
 _SOCKET: Final = "example.com/socket"
-
-
-def resource(kind: str, name: str, spec: JSON, **more: Any) -> JSON:
-    return {"apiVersion": V1, "kind": kind, "metadata": {"name": name}, "spec": spec, **more}
 
 
 def question(objects: list[JSON], node: str, claims: list[str], gates: Mapping[str, bool]) -> JSON:
@@ -95,7 +92,7 @@ class RandomCluster:
             *map(self._claim, self.claims),
         ]
         for number, result in enumerate(self._results):
-            status = {"allocation": {"devices": {"results": [result]}}}
+            status = allocated(result)
             self.objects.append(resource("ResourceClaim", f"other-{number}", {}, status=status))
         entries = [{"name": name, "resourceClaimName": name} for name in self.claims]
         spec = {"containers": [{"name": "main"}], "resourceClaims": entries}

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from dra_testing.differential.random_clusters import FEATURES, GPU, JSON, NIC, resource
+from dra_testing.differential.random_clusters import FEATURES, GPU, JSON, NIC
+from dra_testing.objects import builders
+from dra_testing.objects.builders import resource
 
 GROUP = "example.com/group"
 #: With these the newest of the scheduler's allocators runs.
@@ -20,25 +22,22 @@ def devices(groups: Iterable[int], **more: Any) -> list[JSON]:
 
 
 def request(name: str, count: int = 1, driver: str = GPU, **more: Any) -> JSON:
-    exactly = {"deviceClassName": driver, "allocationMode": "ExactCount", "count": count, **more}
-    return {"name": name, "exactly": exactly}
+    return builders.request(
+        name, driver, **{"allocationMode": "ExactCount", "count": count, **more}
+    )
 
 
 def line(pools: dict[str, list[JSON]], *claims: JSON, used: Iterable[int] = ()) -> JSON:
     """One node with a pool for each driver. ``used`` has the numbers of the GPUs in use."""
     objects: list[JSON] = [{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}]
     for driver, found in pools.items():
-        selectors = [{"cel": {"expression": f'device.driver == "{driver}"'}}]
-        pool = {"name": "n", "generation": 1, "resourceSliceCount": 1}
-        spec = {"driver": driver, "nodeName": "n", "pool": pool, "devices": found}
-        objects.append(resource("DeviceClass", driver, {"selectors": selectors}))
-        objects.append(resource("ResourceSlice", driver, spec))
+        objects.append(builders.class_selecting(driver, f'device.driver == "{driver}"'))
+        objects.append(builders.resource_slice("n", *found, driver=driver, name=driver))
     names = [f"c{number}" for number in range(len(claims))]
     objects += [
         resource("ResourceClaim", n, {"devices": c}) for n, c in zip(names, claims, strict=True)
     ]
-    results = [{"request": "r", "driver": GPU, "pool": "n", "device": f"d{n}"} for n in used]
-    status = {"allocation": {"devices": {"results": results}}}
+    status = builders.allocated(*(builders.result(GPU, "n", f"d{n}") for n in used))
     objects.append(resource("ResourceClaim", "other", {}, status=status))
     return {"objects": objects, "node": "n", "claims": names, "featureGates": GATES}
 

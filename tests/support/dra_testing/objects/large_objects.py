@@ -14,9 +14,7 @@ _NESTED = json.loads("[" * 40 + "]" * 40)
 
 
 def claim(name, device_class="any", **metadata):
-    made = builders.claim(name, builders.request("r", device_class))
-    made["metadata"] |= metadata
-    return made
+    return builders.claim(name, builders.request("r", device_class), **metadata)
 
 
 def claim_with_parameters(
@@ -71,7 +69,7 @@ def pod(name, claim_names, node="", **metadata):
     }
     if node:
         spec["nodeName"] = node
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, **metadata}, "spec": spec}
+    return builders.pod(name, spec, **metadata)
 
 
 def compact(item):

@@ -16,7 +16,7 @@ def node(name: str, *devices: Any, driver: str = GPU, **status: Any) -> list[Any
     listed = [d for item in devices for d in ([{}] * item if isinstance(item, int) else [item])]
     named = [{"name": f"gpu-{number}", **device} for number, device in enumerate(listed)]
     status["allocatable"] = {"cpu": "8", "pods": "110", **status.get("allocatable", {})}
-    found = resource("Node", name, {}, "v1", labels={HOST: name}, status=status)
+    found = builders.node(name, labels={HOST: name}, status=status)
     return [
         found,
         resource_slice(name, *named, driver=driver),
@@ -56,22 +56,16 @@ def pod(name: str, spec: Any = None, owner: str = "", revision: str = "1", **sta
         metadata["ownerReferences"] = [{"kind": kind, "name": own, "controller": True}]
         metadata["labels"] = {"app": "app", "controller-revision-hash": revision}
     status = {"phase": "Pending", **status}
-    return resource("Pod", name, spec or pod_spec(), "v1", status=status, **metadata)
+    return builders.pod(name, spec or pod_spec(), status=status, **metadata)
 
 
 def running(name: str, device: str, owner: str = "", **status: Any) -> list[Any]:
     """A pod with the image ``app:1`` and its claim, which has the device ``NODE/NAME``."""
     where, _, device = device.partition("/")
-    result = {"request": "gpu", "driver": GPU, "pool": where, "device": device}
-    here = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [where]}]}
-    use = {
-        "allocation": {
-            "devices": {"results": [result]},
-            "nodeSelector": {"nodeSelectorTerms": [here]},
-        },
-        "reservedFor": [{"resource": "pods", "name": name, "uid": name}],
-    }
-    claim = resource("ResourceClaim", name, template()["spec"]["spec"], namespace="ml", status=use)
+    use = builders.allocated(
+        builders.result(GPU, where, device, "gpu"), node=where, pods={name: name}
+    )
+    claim = builders.claim(name, builders.request("gpu"), namespace="ml", status=use)
     made = [{"name": "gpu", "resourceClaimName": name}]
     status = {"phase": "Running", "resourceClaimStatuses": made, **status}
     return [stored(claim), pod(name, pod_spec("app:1", nodeName=where), owner, **status)]

@@ -4,6 +4,7 @@ import pytest
 
 from dra_core.cel import compile_selector
 from dra_core.cel.errors import TypesTooLarge
+from dra_testing.objects import builders
 from dra_testing.objects.builders import resource, resource_slice
 from dra_testing.programs.command_line import dra, write
 
@@ -49,15 +50,11 @@ def cluster():
 
 def pending(name, resources=None, **request):
     """A pending pod and its claim, in the namespace of that name."""
-    requests = [{"name": "r", "exactly": {"deviceClassName": "any", **request}}]
     metadata = {"namespace": name, "uid": name, "creationTimestamp": "2026-01-01T00:00:00Z"}
-    claim = resource("ResourceClaim", name, {"devices": {"requests": requests}}, **metadata)
+    claim = builders.claim(name, builders.request("r", "any", **request), **metadata)
     container = {"name": "a", "image": "a", "resources": {"claims": [{"name": "gpu"}]}}
     container["resources"] |= resources or {}
-    spec = {
-        "containers": [container],
-        "resourceClaims": [{"name": "gpu", "resourceClaimName": name}],
-    }
+    spec = {"containers": [container], "resourceClaims": [builders.from_claim(name)]}
     unschedulable = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
     status = {"phase": "Pending", "conditions": [unschedulable]}
     return claim, resource("Pod", name, spec, "v1", status=status, **metadata)

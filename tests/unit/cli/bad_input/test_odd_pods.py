@@ -3,6 +3,7 @@
 import pytest
 
 from dra_core.quantity import Quantity, stored_quantity
+from dra_testing.objects import builders
 from dra_testing.objects.builders import resource, resource_slice
 from dra_testing.programs import work
 from dra_testing.programs.command_line import dra, write
@@ -34,16 +35,17 @@ def cluster():
 
 
 def claim(name, memory, **more):
-    exactly = {"deviceClassName": "any", "capacity": {"requests": {"memory": memory}}}
-    spec = {"devices": {"requests": [{"name": "r", "exactly": exactly}]}}
-    return resource("ResourceClaim", name, spec, namespace="default", uid=name, **more)
+    request = builders.request("r", "any", capacity={"requests": {"memory": memory}})
+    return builders.claim(name, request, namespace="default", uid=name, **more)
 
 
 def allocated(memory):
-    result = {"request": "r", "driver": "gpu.example.com", "pool": "node-1", "device": "gpu-0"}
-    result |= {"shareID": "00000000-0000-4000-8000-000000000001"}
-    result |= {"consumedCapacity": {"memory": memory}}
-    return claim("odd", memory, status={"allocation": {"devices": {"results": [result]}}})
+    share = {
+        "shareID": "00000000-0000-4000-8000-000000000001",
+        "consumedCapacity": {"memory": memory},
+    }
+    result = builders.result(builders.GPU, "node-1", "gpu-0", **share)
+    return claim("odd", memory, status=builders.allocated(result))
 
 
 def pod(name, limits, **spec):

@@ -12,6 +12,7 @@ from dra_cli import terminal
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.model.taints import UNREGISTERED_KEY
 from dra_core.quantity import Quantity
+from dra_testing.objects import builders
 from dra_testing.objects.builders import claim_of, resource, resource_slice
 from dra_testing.programs.command_line import CASES, VENDORS, dra, write
 from dra_testing.repair.card_simulation import Card
@@ -253,7 +254,7 @@ def test_devices_shows_harmless_taints_and_the_phase_of_a_repair(tmp_path):
     devices = [{"name": "gpu-0", "taints": [harmless]}, {"name": "gpu-1"}, {"name": "gpu-2"}]
     held = [("gpu-1", "latched-1"), ("gpu-1", "repair-1-more"), ("gpu-2", "latched-2")]
     rules = [
-        resource("DeviceTaintRule", name, {"deviceSelector": {"device": device}, "taint": taint})
+        builders.taint_rule(name, {"device": device}, taint)
         for device, name in held
         for taint in [{"key": TAINT_KEY, "value": name, "effect": "NoSchedule"}]
     ]
@@ -383,8 +384,7 @@ def test_doctor_and_devices_show_a_failed_card_that_is_not_published(tmp_path):
         for name, status in statuses.items()
     ]
     taint = {"key": TAINT_KEY, "value": "repair-1", "effect": "NoSchedule"}
-    spec = {"deviceSelector": device, "taint": taint}
-    rule = resource("DeviceTaintRule", "dragoman-maintenance-1-2", spec)
+    rule = builders.taint_rule("dragoman-maintenance-1-2", device, taint)
     file = write(tmp_path / "f.yaml", resource_slice("n", {"name": "gpu-0"}), rule, *policies)
 
     findings = dra("doctor", "-f", file, "-o", "json").json()["findings"]

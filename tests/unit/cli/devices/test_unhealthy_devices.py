@@ -14,9 +14,10 @@ from dra_core.model.claims import AllocationResult
 from dra_core.model.health import UnhealthyResource
 from dra_core.wire import reduced
 from dra_operator.cache.cluster import ClusterCache
+from dra_testing.objects import builders
 from dra_testing.programs.command_line import dra
 
-NVIDIA, V1 = "gpu.nvidia.com", "resource.k8s.io/v1"
+NVIDIA = "gpu.nvidia.com"
 RESULTS = [
     AllocationResult("gpus/big", NVIDIA, "n", "gpu-1"),
     AllocationResult("gpus/big", NVIDIA, "n", "gpu-11"),
@@ -46,23 +47,19 @@ def test_the_device_behind_a_resource_id(request_name, resource, devices):
     assert [device.device for device in report.candidates(RESULTS)] == devices
 
 
-def resource_slice(node, *devices, **spec):
-    pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
-    spec = {"driver": NVIDIA, "nodeName": node, "pool": pool, "devices": list(devices), **spec}
-    return {"apiVersion": V1, "kind": "ResourceSlice", "metadata": {"name": node}, "spec": spec}
+def resource_slice(node, *devices):
+    return builders.resource_slice(node, *devices, driver=NVIDIA, name=node)
 
 
 def dump(folder, phase, *devices):
-    results = [{"request": "r", "driver": NVIDIA, "pool": "n", "device": d} for d in devices]
-    reserved = [{"resource": "pods", "name": "train", "uid": "u"}]
-    claim = {"apiVersion": V1, "kind": "ResourceClaim", "metadata": {"name": "train-gpu-x"}}
-    claim["spec"] = {"devices": {"requests": [{"name": "r", "exactly": {"deviceClassName": "c"}}]}}
-    claim["status"] = {"allocation": {"devices": {"results": results}}, "reservedFor": reserved}
+    results = [builders.result(NVIDIA, "n", name) for name in devices]
+    status = builders.allocated(*results, pods={"train": "u"})
+    claim = builders.claim("train-gpu-x", builders.request("r", "c"), status=status)
     health = {"resourceID": "a.io/gpu=common", "health": "Unhealthy", "message": "xid 79"}
     container = {"allocatedResourcesStatus": [{"name": "claim:gpu", "resources": [health]}]}
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "train", "uid": "u"}}
     pod["spec"] = {"nodeName": "n", "containers": []}
-    pod["spec"]["resourceClaims"] = [{"name": "gpu", "resourceClaimTemplateName": "t"}]
+    pod["spec"]["resourceClaims"] = [builders.from_template("t")]
     pod["status"] = {"phase": phase, "containerStatuses": [container]}
     pod["status"]["resourceClaimStatuses"] = [{"name": "gpu", "resourceClaimName": "train-gpu-x"}]
     items = [resource_slice("n", {"name": "gpu-0"}, {"name": "gpu-1"}), claim, pod]
@@ -125,8 +122,7 @@ def test_a_kubelet_may_list_all_devices_under_each_request(tmp_path, listed, bla
 
 def device(name, counters="", **attributes):
     used = [{"counterSet": counters, "counters": {"m": {"value": "1"}}}] * bool(counters)
-    values = {key: {"string": value} for key, value in attributes.items()}
-    return {"name": name, "attributes": values, "consumesCounters": used}
+    return builders.device(name, attributes, consumesCounters=used)
 
 
 @pytest.fixture

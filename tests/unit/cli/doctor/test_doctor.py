@@ -9,8 +9,8 @@ from dra_cli.doctor.cluster import examine, examine_api, left_out
 from dra_cli.doctor.findings import Code
 from dra_cli.doctor.view import ApiFacts, View
 from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_testing.objects import builders
 
-V1 = "resource.k8s.io/v1"
 DRIVER = "gpu.example.com"
 NOW = datetime(2026, 1, 31, 9, tzinfo=UTC)
 OLD, NEW = "2026-01-31T08:00:00Z", "2026-01-31T08:59:00Z"
@@ -27,20 +27,14 @@ def found(*items: Any) -> dict[str, str]:
 
 
 def resource_slice(created: str, count: int = 1) -> Any:
-    pool = {"name": "shared", "generation": 1, "resourceSliceCount": count}
-    spec = {
-        "driver": DRIVER,
-        "pool": pool,
-        "allNodes": True,
-        "devices": [{"name": "a"}, {"name": "b"}],
-    }
-    metadata = {"name": "s", "creationTimestamp": created}
-    return {"apiVersion": V1, "kind": "ResourceSlice", "metadata": metadata, "spec": spec}
+    devices = [{"name": "a"}, {"name": "b"}]
+    return builders.resource_slice(
+        None, *devices, name="s", pool="shared", count=count, creationTimestamp=created
+    )
 
 
 def rule(name: str, effect: str, **selector: str) -> Any:
-    spec = {"deviceSelector": selector, "taint": {"key": "bad", "effect": effect}}
-    return {"apiVersion": V1, "kind": "DeviceTaintRule", "metadata": {"name": name}, "spec": spec}
+    return builders.taint_rule(name, selector, builders.taint("bad", effect))
 
 
 def test_what_may_be_temporary_is_reported_later() -> None:

@@ -6,6 +6,7 @@ import pytest
 
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.model.taints import NO_FAULTS
+from dra_testing.objects import builders
 from dra_testing.objects.builders import claim_of, resource, resource_slice
 from dra_testing.programs.command_line import dra
 
@@ -33,8 +34,7 @@ def tainted(key, effect="NoSchedule", node="n1", since=OLD):
 
 def rule(key, device):
     selector = {"driver": DRIVER, "pool": "n1", "device": device}
-    spec = {"deviceSelector": selector, "taint": {"key": key, "effect": "NoSchedule"}}
-    return resource("DeviceTaintRule", "r", spec)
+    return builders.taint_rule("r", selector, builders.taint(key, "NoSchedule"))
 
 
 def policy(phase):
@@ -91,7 +91,7 @@ def readiness(status, since):
 
 
 def node(ready="True", since=OLD):
-    return resource("Node", "n1", {}, "v1", status=readiness(ready, since))
+    return builders.node("n1", status=readiness(ready, since))
 
 
 def driver_pod(ready="False", since=OLD, driver=DRIVER, phase="Running", **metadata):

@@ -7,7 +7,8 @@ import pytest
 
 from dra_core import times
 from dra_core.control.maintenance import KIND, TAINT_KEY
-from dra_testing.objects.builders import claim_of, resource, resource_slice
+from dra_testing.objects import builders
+from dra_testing.objects.builders import resource, resource_slice
 from dra_testing.programs.command_line import dra
 
 DRIVER = "gpu.example.com"
@@ -32,10 +33,10 @@ def pod(**spec):
 
 
 def claim(**result):
-    allocated = claim_of(f"{DRIVER}/n1/gpu-0")
-    allocated["status"]["allocation"]["devices"]["results"][0].update(result)
-    allocated["status"]["reservedFor"] = [{"resource": "pods", "name": "job", "uid": "pod-uid"}]
-    return allocated
+    status = builders.allocated(
+        builders.result(DRIVER, "n1", "gpu-0") | result, pods={"job": "pod-uid"}
+    )
+    return builders.claim("c", builders.request("r", "gpu"), namespace="ml", status=status)
 
 
 def attaching_claim(minutes, **statuses):
@@ -162,9 +163,9 @@ def test_a_disabled_feature_is_named_without_an_error_for_each_device():
 
 
 def rule(name, selector=DEVICE, owners=(), **taint):
-    spec = {"deviceSelector": selector, "taint": {"key": "a.io/b", "effect": "NoSchedule"} | taint}
-    return resource(
-        "DeviceTaintRule", name, spec, creationTimestamp=ago(90), ownerReferences=owners
+    taint = builders.taint("a.io/b", "NoSchedule") | taint
+    return builders.taint_rule(
+        name, selector, taint, creationTimestamp=ago(90), ownerReferences=owners
     )
 
 

@@ -13,6 +13,7 @@ from dra_core.model.devices import DeviceId
 from dra_core.model.taints import Effect
 from dra_service.kube.client import ApiClient
 from dra_testing.api.fault_proxy import FaultProxy
+from dra_testing.objects import builders
 from dra_testing.objects.builders import resource_slice
 from dra_testing.programs.command_line import dra
 from testcluster import kubeconfig
@@ -440,12 +441,9 @@ def test_devices_and_nodes_are_completed(cluster):
 def add_pod(cluster, name, device=None, *, driver=GPU, job=None, **spec):
     """Creates a pod that has this device of node-1, or waits for a device of the driver."""
     api = cluster.api
-    selectors = [{"cel": {"expression": f"device.driver == '{driver}'"}}]
-    device_class = {"metadata": {"name": name}, "spec": {"selectors": selectors}}
-    api.ok("POST", f"{RESOURCES}/deviceclasses", device_class)
+    api.ok("POST", f"{RESOURCES}/deviceclasses", builders.device_class(name, driver))
     claims = f"{RESOURCES}/namespaces/default/resourceclaims"
-    devices = {"requests": [{"name": "r", "exactly": {"deviceClassName": name}}]}
-    api.ok("POST", claims, {"metadata": {"name": name}, "spec": {"devices": devices}})
+    api.ok("POST", claims, builders.claim(name, builders.request("r", name)))
     metadata = {"name": name}
     if job:
         owner = {"apiVersion": "batch/v1", "kind": "Job", "controller": True}
@@ -456,9 +454,8 @@ def add_pod(cluster, name, device=None, *, driver=GPU, job=None, **spec):
         spec["nodeName"] = "node-1"
     pod = api.ok("POST", "/api/v1/namespaces/default/pods", {"metadata": metadata, "spec": spec})
     if device:
-        results = [{"request": "r", **named("node-1", device, driver)}]
-        consumer = {"resource": "pods", "name": name, "uid": pod["metadata"]["uid"]}
-        status = {"allocation": {"devices": {"results": results}}, "reservedFor": [consumer]}
+        result = builders.result(driver, "node-1", device)
+        status = builders.allocated(result, pods={name: pod["metadata"]["uid"]})
         api.ok("PATCH", f"{claims}/{name}/status", {"status": status})
 
 

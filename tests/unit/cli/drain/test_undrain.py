@@ -12,6 +12,7 @@ from dra_cli.commands import drain_setup, undrain_progress
 from dra_core.control.maintenance import KIND, PATH, TAINT_KEY
 from dra_service.kube.credentials import Credentials
 from dra_service.kube.kubeconfig import Target
+from dra_testing.objects import builders
 from dra_testing.programs.command_line import dra
 
 JSON = dict[str, Any]
@@ -30,9 +31,8 @@ MAINTENANCE = {
 
 def rule(number: int) -> JSON:
     selector = {"driver": "a.io", "pool": "node-1", "device": f"gpu-{number}"}
-    taint = {"key": TAINT_KEY, "value": "all", "effect": "NoSchedule"}
-    spec = {"deviceSelector": selector, "taint": taint}
-    return {"metadata": {"name": f"rule-{number}"}, "spec": spec}
+    taint = builders.taint(TAINT_KEY, "NoSchedule", value="all")
+    return builders.taint_rule(f"rule-{number}", selector, taint)
 
 
 class SlowCollector:

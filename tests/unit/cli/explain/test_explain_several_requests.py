@@ -3,7 +3,8 @@
 import pytest
 
 from dra_core.allocation.explaining import obstacles
-from dra_testing.objects.builders import device_class, request, resource, resource_slice
+from dra_testing.objects import builders
+from dra_testing.objects.builders import device_class, request, resource_slice
 from dra_testing.objects.small_clusters import GPU, node, pod, pod_spec, running, template, workload
 from dra_testing.programs import work
 from dra_testing.programs.command_line import dra, write
@@ -25,8 +26,7 @@ def nics(node_name, *roots):
 
 def rule(name, device, key="example.com/quarantined", effect="NoSchedule", pool="n1"):
     selector = {"driver": GPU, "pool": pool, "device": device}
-    spec = {"deviceSelector": selector, "taint": {"key": key, "effect": effect}}
-    return resource("DeviceTaintRule", name, spec)
+    return builders.taint_rule(name, selector, builders.taint(key, effect))
 
 
 def tainted(objects):

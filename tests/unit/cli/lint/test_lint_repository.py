@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dra_testing.objects.builders import resource, resource_slice
+from dra_testing.objects import builders
+from dra_testing.objects.builders import device_class, resource, resource_slice
 from dra_testing.programs.command_line import CASES, dra, write
 from testcluster.repository import REPOSITORY
 
@@ -39,8 +40,7 @@ def line_of(found):
 
 
 def claim(name="c", request="r", of="gpu", namespace=None, **exactly):
-    requests = [{"name": request, "exactly": {"deviceClassName": of, **exactly}}]
-    return resource("ResourceClaim", name, {"devices": {"requests": requests}}, namespace=namespace)
+    return builders.claim(name, builders.request(request, of, **exactly), namespace=namespace)
 
 
 def pod_spec(used="gpu", request=None, **source):
@@ -51,11 +51,6 @@ def pod_spec(used="gpu", request=None, **source):
 
 def pod(**options):
     return resource("Pod", "p", pod_spec(**options), "v1")
-
-
-def device_class(name, driver):
-    selector = {"cel": {"expression": f"device.driver == '{driver}'"}}
-    return resource("DeviceClass", name, {"selectors": [selector]})
 
 
 @pytest.mark.parametrize(

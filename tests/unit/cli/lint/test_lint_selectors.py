@@ -12,10 +12,10 @@ from dra_cli.lint import device_selectors as selector_lint
 from dra_cli.lint.objects import LintWarning
 from dra_core import wire
 from dra_core.cel.evaluate.limits import Deadline
+from dra_testing.objects import builders
 
 DRIVER = "gpu.example.com"
 OWN = f'device.attributes["{DRIVER}"]'
-V1 = "resource.k8s.io/v1"
 JSON = dict[str, Any]
 
 
@@ -30,31 +30,20 @@ def device(name: str, capacity: Mapping[str, str] | None = None, **attributes: o
 
 
 def slice_(*devices: JSON, driver: str = DRIVER, pool: str = "p") -> JSON:
-    spec = {
-        "driver": driver,
-        "nodeName": "n1",
-        "pool": {"name": pool, "generation": 1, "resourceSliceCount": 1},
-        "devices": list(devices),
-    }
-    name = f"{pool}.{driver}"
-    return {"apiVersion": V1, "kind": "ResourceSlice", "metadata": {"name": name}, "spec": spec}
-
-
-def selectors(expressions: tuple[str, ...]) -> list[JSON]:
-    return [{"cel": {"expression": text}} for text in expressions]
+    return builders.resource_slice(
+        "n1", *devices, driver=driver, name=f"{pool}.{driver}", pool=pool
+    )
 
 
 def class_(*expressions: str, name: str = "gpu") -> JSON:
-    spec = {"selectors": selectors(expressions)}
-    return {"apiVersion": V1, "kind": "DeviceClass", "metadata": {"name": name}, "spec": spec}
+    return builders.class_selecting(name, *expressions)
 
 
 def claim(*expressions: str, of: str = "gpu", template: bool = False) -> JSON:
-    exactly = {"deviceClassName": of, "selectors": selectors(expressions)}
-    spec: JSON = {"devices": {"requests": [{"name": "r", "exactly": exactly}]}}
-    kind = "ResourceClaimTemplate" if template else "ResourceClaim"
-    spec = {"spec": spec} if template else spec
-    return {"apiVersion": V1, "kind": kind, "metadata": {"name": "c"}, "spec": spec}
+    request = builders.request("r", of, selectors=builders.selectors(*expressions))
+    if template:
+        return builders.template("c", request)
+    return builders.claim("c", request)
 
 
 def read(*objects: JSON) -> list[Any]:
@@ -234,7 +223,7 @@ class TestWhere:
 
     def test_subrequests(self) -> None:
         data = claim()
-        sub = {"name": "s", "deviceClassName": "gpu", "selectors": selectors(("false",))}
+        sub = {"name": "s", "deviceClassName": "gpu", "selectors": builders.selectors("false")}
         data["spec"]["devices"]["requests"] = [{"name": "r", "firstAvailable": [sub, sub]}]
         fields = [w.field for w in warned(AB, data)]
         place = "spec.devices.requests[0].firstAvailable[{}].selectors[0].cel.expression"

@@ -8,6 +8,7 @@ import pytest
 
 from dra_core.cluster.snapshot import HEADER
 from dra_core.workloads.workloads import reduced_pod, reduced_workload
+from dra_testing.objects import builders
 from dra_testing.objects.builders import request, resource
 from dra_testing.objects.small_clusters import (
     GPU,
@@ -134,8 +135,7 @@ def managed(item, **fields_by_manager):
 
 
 def rule(effect):
-    spec = {"deviceSelector": {"device": "gpu-1"}, "taint": {"key": "a.io/b", "effect": effect}}
-    return resource("DeviceTaintRule", "r", spec)
+    return builders.taint_rule("r", {"device": "gpu-1"}, builders.taint("a.io/b", effect))
 
 
 def with_storage(size, **spec):

@@ -7,6 +7,7 @@ import pytest
 import yaml
 
 from dra_core.workloads.workloads import reduced_pod
+from dra_testing.objects import builders
 from dra_testing.objects.builders import resource, resource_slice
 from dra_testing.programs.command_line import dra
 
@@ -34,9 +35,8 @@ def run(command, *objects):
 
 
 def claim(name="c", expression="true", **fields):
-    exactly = {"deviceClassName": "gpu", "selectors": [{"cel": {"expression": expression}}]}
-    requests = [{"name": "r", "exactly": exactly | fields}]
-    return resource("ResourceClaim", name, {"devices": {"requests": requests}})
+    exactly = {"selectors": builders.selectors(expression), **fields}
+    return builders.claim(name, builders.request("r", "gpu", **exactly))
 
 
 def template(name, **metadata):

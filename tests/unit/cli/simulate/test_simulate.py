@@ -13,7 +13,9 @@ from dra_core.allocation.explaining import scheduler_timeout
 from dra_core.allocation.reasons import SearchStopped
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.wire import claim_from_json
-from dra_testing.differential.random_clusters import GPU, resource
+from dra_testing.differential.random_clusters import GPU
+from dra_testing.objects import builders
+from dra_testing.objects.builders import resource
 from dra_testing.objects.hard_claims import HARD, ORDINARY, aligned, devices, line, request
 from dra_testing.programs.command_line import dra
 
@@ -109,13 +111,10 @@ def cluster(*sizes: int) -> list[Any]:
     objects = [resource("DeviceClass", GPU, {})]
     for number, size in enumerate(sizes, start=1):
         name, status = f"node-{number}", {"allocatable": {"cpu": "4", "pods": "10"}}
-        pool = {"name": name, "generation": 1, "resourceSliceCount": 1}
-        spec = {"driver": GPU, "nodeName": name, "pool": pool, "devices": devices(range(size))}
-        objects.append({"kind": "Node", "metadata": {"name": name}, "status": status})
-        objects.append(resource("ResourceSlice", name, spec))
+        objects.append(builders.node(name, status=status))
+        objects.append(builders.resource_slice(name, *devices(range(size)), name=name))
     for name, count in (("one", 1), ("two", 2)):
-        spec = {"spec": {"devices": {"requests": [request("gpu", count)]}}}
-        objects.append(resource("ResourceClaimTemplate", name, spec))
+        objects.append(builders.template(name, request("gpu", count)))
     return objects
 
 
@@ -126,9 +125,7 @@ def workload(name: str, template: str, kind: str = "Deployment", **spec: Any) ->
 
 
 def running(name: str, node: str, device: str, owner: str = "web-1") -> list[Any]:
-    result = {"request": "gpu", "driver": GPU, "pool": node, "device": device}
-    users = [{"resource": "pods", "name": name, "uid": name}]
-    status = {"allocation": {"devices": {"results": [result]}}, "reservedFor": users}
+    status = builders.allocated(builders.result(GPU, node, device, "gpu"), pods={name: name})
     owners = [{"kind": "ReplicaSet", "name": owner, "controller": True}] * bool(owner)
     pod = {
         "kind": "Pod",

@@ -14,6 +14,7 @@ from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.pending.progress import explain_claim, explain_pod
 from dra_service.kube import snapshots
+from dra_testing.objects import builders
 
 DRIVER = "gpu.example.com"
 V1 = "resource.k8s.io/v1"
@@ -22,21 +23,11 @@ ATTRIBUTES = f'device.attributes["{DRIVER}"]'
 
 
 def device_class(name: str = "gpu", expression: str = f'device.driver == "{DRIVER}"') -> Any:
-    selectors = [{"cel": {"expression": expression}}]
-    metadata = {"name": name}
-    return {
-        "apiVersion": V1,
-        "kind": "DeviceClass",
-        "metadata": metadata,
-        "spec": {"selectors": selectors},
-    }
+    return builders.class_selecting(name, expression)
 
 
 def resource_slice(*devices: Any, node: str = "node-1", name: str = "", **pool: Any) -> Any:
-    shape = {"name": node, "generation": 1, "resourceSliceCount": 1, **pool}
-    spec = {"driver": DRIVER, "pool": shape, "nodeName": node, "devices": list(devices)}
-    metadata = {"name": name or f"{node}-slice"}
-    return {"apiVersion": V1, "kind": "ResourceSlice", "metadata": metadata, "spec": spec}
+    return builders.resource_slice(node, *devices, name=name or f"{node}-slice", **pool)
 
 
 def resource_claim(name: str, *requests: Any, device: str = "", **more: Any) -> Any:
@@ -45,8 +36,8 @@ def resource_claim(name: str, *requests: Any, device: str = "", **more: Any) -> 
     found: Any = {"apiVersion": V1, "kind": "ResourceClaim", "metadata": {"name": name}}
     found["spec"] = {"devices": {"requests": listed, **more.pop("devices", {})}}
     if device:
-        result = {"request": "r0", "driver": DRIVER, "pool": "node-1", "device": device, **more}
-        found["status"] = {"allocation": {"devices": {"results": [result]}}}
+        result = builders.result(DRIVER, "node-1", device, "r0") | more
+        found["status"] = builders.allocated(result)
     return found
 
 
@@ -258,8 +249,8 @@ def test_a_shared_device_tells_how_much_of_its_capacity_is_left() -> None:
 
 def test_a_partition_tells_which_shared_counter_is_consumed() -> None:
     parts = ({"name": name, "consumesCounters": [CARD]} for name in ("a", "b"))
-    partitions = resource_slice(*parts, resourceSliceCount=2)
-    counters = resource_slice(name="counters", resourceSliceCount=2)
+    partitions = resource_slice(*parts, count=2)
+    counters = resource_slice(name="counters", count=2)
     card = {"name": "card", "counters": {"memory": {"value": "6Gi"}}}
     counters["spec"] |= {"sharedCounters": [card]}
     user = resource_claim("user", device="a")
@@ -272,7 +263,7 @@ def test_a_partition_tells_which_shared_counter_is_consumed() -> None:
 
 
 def test_pools_that_are_incomplete_or_have_a_newer_generation() -> None:
-    half = resource_slice({"name": "a"}, resourceSliceCount=2)
+    half = resource_slice({"name": "a"}, count=2)
     (request,) = explain(resource_claim("c", wanted()), half).details
     assert request.details[0].code is Code.POOL_INCOMPLETE
     assert "pool node-1 of gpu.example.com: incomplete: 1 of 2 slices" in request.details[0].text
@@ -312,10 +303,10 @@ def test_partitions_without_a_common_compatibility_group() -> None:
         for name in ("a", "b")
     )
     card = {"name": "card", "counters": {"memory": {"value": "40Gi"}}}
-    counters = resource_slice(name="counters", resourceSliceCount=2)
+    counters = resource_slice(name="counters", count=2)
     counters["spec"]["sharedCounters"] = [card]
     user = resource_claim("user", device="a")
-    devices = resource_slice(*parts, resourceSliceCount=2)
+    devices = resource_slice(*parts, count=2)
     (request,) = explain(resource_claim("c", wanted()), counters, devices, user).details
     assert Code.COMPATIBILITY_GROUPS in [reason.code for reason in request.details]
     assert (
@@ -373,10 +364,10 @@ def test_devices_that_the_scheduler_would_not_find_in_time() -> None:
         return [{"counterSet": "s", "counters": {"n": {"value": str(amount)}}}]
 
     devices = [{"name": f"d{i}", "consumesCounters": using(2 if i < 50 else 1)} for i in range(59)]
-    counters = resource_slice(name="counters", resourceSliceCount=2)
+    counters = resource_slice(name="counters", count=2)
     counters["spec"]["sharedCounters"] = [{"name": "s", "counters": {"n": {"value": "9"}}}]
     claim = resource_claim("c", wanted(count=9))
-    fits, slow = explain(claim, counters, resource_slice(*devices, resourceSliceCount=2)).details
+    fits, slow = explain(claim, counters, resource_slice(*devices, count=2)).details
     assert (fits.code, slow.code) == (Code.FITS, Code.SLOW_SEARCH)
     assert 'likely to report "timed out trying to allocate devices"' in slow.text
 
@@ -738,9 +729,9 @@ def test_a_request_that_fits_does_not_hide_one_that_does_not() -> None:
 def test_partitions_that_fit_alone_but_not_together() -> None:
     sets = [{"name": "card", "counters": {"memory": {"value": "4Gi"}}}]
     parts = [{"name": name, "consumesCounters": [CARD]} for name in "ab"]
-    counters = resource_slice(name="counters", resourceSliceCount=2)
+    counters = resource_slice(name="counters", count=2)
     counters["spec"]["sharedCounters"] = sets
-    devices = resource_slice(*parts, resourceSliceCount=2)
+    devices = resource_slice(*parts, count=2)
     (request,) = explain(resource_claim("c", wanted(count=2)), counters, devices).details
     assert "2 of 2 devices fit alone, but not 2 together;" in request.text
     assert request.details[0].text == "would fit with count: 1 (tried)"

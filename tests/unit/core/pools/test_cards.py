@@ -5,6 +5,7 @@ import yaml
 
 from dra_core.pools.cards import cards
 from dra_operator.cache.pools import devices_of
+from dra_testing.objects import builders
 from dra_testing.objects.builders import resource_slice
 from dra_testing.programs.command_line import dra, write
 from testcluster.repository import TEST_DATA
@@ -16,8 +17,7 @@ HOST = {"set": "disks", "port": "", AT: "0000:00:17.0"}
 
 def device(name, *sets, **attributes):
     used = [{"counterSet": item, "counters": {"n": {"value": "1"}}} for item in sets]
-    values = {key: {"string": value} for key, value in attributes.items()}
-    return {"name": name, "attributes": values, "consumesCounters": used}
+    return builders.device(name, attributes, consumesCounters=used)
 
 
 def found(*slices):

@@ -12,6 +12,7 @@ from dra_core.validation import expressions, objects
 from dra_core.validation.expressions import DerivedCost
 from dra_core.validation.problems import ErrorType, Path, Problem
 from dra_testing.cel import golden_answers
+from dra_testing.objects import builders
 
 JSON = dict[str, Any]
 AT = Path("x")
@@ -197,8 +198,7 @@ class TestVersionsAndGates:
 
 
 def class_(*texts: str) -> JSON:
-    spec = {"selectors": [{"cel": {"expression": text}} for text in texts]}
-    return {"apiVersion": V1, "kind": "DeviceClass", "metadata": {"name": "c"}, "spec": spec}
+    return builders.class_selecting("c", *texts)
 
 
 def asked(texts: list[str], derived: list[str]) -> JSON:
