@@ -6,7 +6,6 @@ import subprocess
 import pytest
 
 from dra_testing.programs.prometheus import shipped_rules
-from dra_testing.programs.promtool import find_promtool
 
 pytestmark = pytest.mark.slow
 
@@ -344,11 +343,6 @@ CASES = {
     ),
     "five-minute outage of the API server": (attempts("publish", between(10, 16)), NEVER),
 }
-
-
-@pytest.fixture(scope="module")
-def promtool(tmp_path_factory):
-    return find_promtool(tmp_path_factory.mktemp("promtool"))
 
 
 @pytest.mark.parametrize("case", CASES)

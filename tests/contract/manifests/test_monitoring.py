@@ -16,7 +16,6 @@ from grafana_foundation_sdk.models.dashboard import Dashboard
 
 from dra_driver.process.metrics import Metrics as DriverMetrics
 from dra_operator.process.metrics import Metrics
-from dra_testing.programs.promtool import find_promtool
 from testcluster.repository import MANIFESTS, REPOSITORY
 
 FOLDER = MANIFESTS / "components/monitoring"
@@ -132,12 +131,6 @@ def unread(wanted: Any, read: Any, where: str = "") -> list[str]:
     if isinstance(wanted, list) and isinstance(read, list) and len(wanted) == len(read):
         return [f for n, item in enumerate(wanted) for f in unread(item, read[n], f"{where}.{n}")]
     return [] if wanted == read else [where]
-
-
-@pytest.fixture(scope="module")
-def promtool(tmp_path_factory: pytest.TempPathFactory) -> str:
-    """From Debian's package, which is only unpacked: installed, it would run a server."""
-    return find_promtool(tmp_path_factory.mktemp("promtool"))
 
 
 @pytest.mark.slow

@@ -32,11 +32,11 @@ from dra_testing.differential.server_validation import (
     Verdict,
     difference,
     path_of,
+    server_with_all_gates,
 )
 from dra_testing.objects import builders
 from dra_testing.plugins.soak import FACTOR
 from dra_testing.plugins.suites import on_version
-from testcluster import versions
 from testcluster.cluster import Cluster
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.soak]
@@ -188,11 +188,6 @@ def checked_writes(api: ApiServer, objects: Objects) -> Iterator[CheckedWrite]:
         yield CheckedWrite(number, new, None, api.create(path_of(new, collection=True), new))
 
 
-def described(cluster: Cluster) -> Server:
-    version = versions.find(cluster.version)
-    return Server(version.minor, versions.gates(version, cluster.record.options.gates))
-
-
 def check(
     cluster: Cluster, oracle: Oracle, record: Callable[[str, object], None]
 ) -> list[CheckedWrite]:
@@ -207,7 +202,7 @@ def check(
         record(" ".join(key), count)
     words = ", ".join(f"{' '.join(key)} {count}" for key, count in sorted(mix.items()))
     sys.stdout.write(f"seed {SEED}: {words}\n")
-    server = described(cluster)
+    server = server_with_all_gates(cluster)
     found = [(r, d) for r in results if (d := disagreement(r, server))]
     report = "\n".join(
         f"--- DRAGOMAN_SEED={SEED} {r.number}\n{different}\nold: {json.dumps(r.old)[:3000]}"
@@ -257,7 +252,7 @@ def test_expressions_get_the_verdict_of_the_server(
     chosen = {"all": {}, "none": {"gates": off}}[gates]
     cluster = make_control_plane(version=version, without=CONTROLLERS, **chosen)
     results = check(cluster, oracle, record_property)
-    right = described(cluster)
+    right = server_with_all_gates(cluster)
     # Negative control: with the other version or the other gates the comparison would have failed.
     flipped = {
         **right.gates,

@@ -32,6 +32,7 @@ from dra_testing.differential.server_validation import (
     Verdict,
     path_of,
     round_trip_difference,
+    server_with_all_gates,
 )
 from dra_testing.plugins.soak import FACTOR
 from dra_testing.plugins.suites import on_version
@@ -233,12 +234,6 @@ class RandomWrites:
         return new, self.api.update(f"{path}/{subresource}".rstrip("/"), new)
 
 
-def described(cluster: Cluster) -> Server:
-    """The server with every gate that was set, also those that are not about this API."""
-    version = versions.find(cluster.version)
-    return Server(version.minor, versions.gates(version, cluster.record.options.gates))
-
-
 def check_all(cluster: Cluster) -> list[CheckedWrite]:
     with ApiServer(cluster) as api:
         label = {claims.ADMIN_LABEL: "true"}
@@ -252,7 +247,7 @@ def check_all(cluster: Cluster) -> list[CheckedWrite]:
 
 def check(cluster: Cluster, record: Callable[[str, object], None]) -> list[CheckedWrite]:
     results = check_all(cluster)
-    server = described(cluster)
+    server = server_with_all_gates(cluster)
     mix = collections.Counter(
         (r.number.split()[0], r.new["kind"], "valid" if r.verdict.accepted else "invalid")
         for r in results
@@ -282,7 +277,7 @@ def test_verdicts_of_137_with_all_gates(
 ) -> None:
     cluster = make_control_plane(version="1.37.2", without=CONTROLLERS)
     results = check(cluster, record_property)
-    right = described(cluster)
+    right = server_with_all_gates(cluster)
     # Negative control: with the wrong version or gates the comparison above would have failed.
     wrong = [Server(36, right.gates)] + [
         Server(37, {**right.gates, gate: False})
@@ -302,7 +297,7 @@ def test_verdicts_before_137_with_all_gates(
 ) -> None:
     cluster = make_control_plane(version=version, without=CONTROLLERS)
     results = check(cluster, record_property)
-    assert any(difference(r, Server(37, described(cluster).gates)) for r in results)
+    assert any(difference(r, Server(37, server_with_all_gates(cluster).gates)) for r in results)
 
 
 @pytest.mark.parametrize("version", [on_version(version) for version in VERSIONS])
@@ -315,5 +310,5 @@ def test_verdicts_without_gates(
 ) -> None:
     cluster = make_control_plane(version=version, gates=GATES_OFF[version], without=CONTROLLERS)
     results = check(cluster, record_property)
-    on = Server(described(cluster).minor, {})
+    on = Server(server_with_all_gates(cluster).minor, {})
     assert any(difference(r, on) for r in results)

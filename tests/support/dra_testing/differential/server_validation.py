@@ -78,6 +78,12 @@ def server_of(cluster: Cluster) -> Server:
     return Server(version.minor, {g: on for g, on in chosen.items() if g in GATES[version.minor]})
 
 
+def server_with_all_gates(cluster: Cluster) -> Server:
+    """The server with every gate that was set, also those that are not about this API."""
+    version = versions.find(cluster.version)
+    return Server(version.minor, versions.gates(version, cluster.record.options.gates))
+
+
 def path_of(obj: Mapping[str, Any], *, collection: bool = False) -> str:
     """The URL path of an object, from its apiVersion, kind and metadata."""
     plural, namespaced = KINDS[obj["kind"]]

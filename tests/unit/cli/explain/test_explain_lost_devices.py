@@ -4,7 +4,6 @@ import pytest
 
 from dra_testing.objects.builders import request
 from dra_testing.objects.small_clusters import GPU, node, pod, pod_spec, running, template
-from dra_testing.programs.command_line import dra, write
 
 DELETE = "delete a workload"
 FULL = [*node("n1", 1), *running("a", "n1/gpu-0"), template()]
@@ -16,14 +15,6 @@ DRIVER["draDrivers"] = [GPU]
 
 def tainted(key):
     return {"taints": [{"key": key, "effect": "NoSchedule"}]}
-
-
-@pytest.fixture
-def explain(tmp_path):
-    def run(*objects):
-        return dra("explain", "ml/p", "-f", write(tmp_path / "c", pod("p"), *objects)).out
-
-    return run
 
 
 @pytest.mark.parametrize(

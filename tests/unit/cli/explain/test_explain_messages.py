@@ -16,14 +16,6 @@ CORES = {
 CCX = {"attributes": {"kind": {"string": "ccx"}, "numa": {"int": 0}}}
 
 
-@pytest.fixture
-def explain(tmp_path):
-    def run(*objects):
-        return dra("explain", "ml/p", "-f", write(tmp_path / "c", pod("p"), *objects)).out
-
-    return run
-
-
 def selecting(name, condition, **fields):
     expression = f'device.attributes["{GPU}"].{condition}'
     return request(name, selectors=[{"cel": {"expression": expression}}], **fields)
