@@ -608,7 +608,7 @@ class TestBatch:
         done = dra("cel", "--batch", str(file), "--timeout=60", process=True)
         answers = [json.loads(line) for line in done.out.splitlines()]
         assert len(answers) == 204
-        assert done.status == 1
+        assert (done.status, done.err) == (1, "")
         for case, answer in zip(data["cases"], answers, strict=True):
             assert answer["id"] == case["id"]
             assert verdict(answer) == verdict(case["expect"]), case
