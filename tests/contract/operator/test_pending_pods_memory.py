@@ -6,8 +6,9 @@ import pytest
 
 from dra_testing.objects import builders, large_objects
 from dra_testing.objects.builders import resource_slice
-from dra_testing.objects.large_objects import compact, peak_mib
+from dra_testing.objects.large_objects import compact
 from dra_testing.operator.operator_process import Operator, pod_spec
+from dra_testing.programs import process_figures
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 
@@ -124,7 +125,7 @@ def test_oversized_pods_are_skipped_and_the_others_explained(embedded_api, tmp_p
     with start(embedded_api, tmp_path, 400 * 2**20) as operator:
         skipped = operator.wait_for("pending pod not explained", timeout=120)
         wait_for("the ordinary pod is explained", lambda: "job" in notes(embedded_api), 120)
-        assert peak_mib(operator.pid) < 350
+        assert process_figures.peak(operator.pid) < 350
 
     assert skipped["pod"] == "a/p0"
     assert "too large; use dra explain" in skipped["reason"]

@@ -7,10 +7,11 @@ import pytest
 from dra_core.control import maintenance
 from dra_operator.cache.kopf_settings import FINALIZER
 from dra_testing.objects import large_objects
-from dra_testing.objects.large_objects import WIDE, compact, peak_mib
+from dra_testing.objects.large_objects import WIDE, compact
 from dra_testing.operator import attaching_processes
 from dra_testing.operator.attaching_processes import AttachingHarness, FabricProcess
 from dra_testing.operator.operator_process import DRIVER, NODE, EvictionHarness
+from dra_testing.programs import process_figures
 from testcluster import fixtures
 from testcluster.api import METADATA
 from testcluster.errors import ApiError
@@ -146,12 +147,12 @@ def test_the_others_are_served_also_after_a_restart(create, tenant, start_operat
         operator.wait_synced()
         create(tenant)
         serve_another_tenant(tenant.cluster, tmp_path)
-        assert peak_mib(operator.pid) < MEMORY_MIB
+        assert process_figures.peak(operator.pid) < MEMORY_MIB
 
     with start_operator() as operator:
         operator.wait_for("caches synced", timeout=60 * slowdown())
         serve_another_tenant(tenant.cluster, tmp_path)
-        assert peak_mib(operator.pid) < MEMORY_MIB
+        assert process_figures.peak(operator.pid) < MEMORY_MIB
         assert not [item for item in operator.records() if item.get("level") == "error"]
 
 

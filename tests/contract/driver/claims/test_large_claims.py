@@ -12,7 +12,8 @@ from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.node_folders import VENDOR, open_barrier
 from dra_testing.driver.prepared_claims import Node
 from dra_testing.objects import large_objects
-from dra_testing.objects.large_objects import compact, peak_mib
+from dra_testing.objects.large_objects import compact
+from dra_testing.programs import process_figures
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.any_cluster
@@ -182,7 +183,7 @@ def test_fifty_claims_at_the_limit_fit_into_the_memory_of_the_chart(node, build)
         errors = kubelet.submit(node.errors, claims)
         open_barriers_once_all_claims_wait(node, driver, barriers)
         assert errors.result() == {""}
-    assert peak_mib(driver.pid) < CHART_LIMIT_MIB
+    assert process_figures.peak(driver.pid) < CHART_LIMIT_MIB
     driver.stop()
 
     node.reboot()
@@ -192,7 +193,7 @@ def test_fifty_claims_at_the_limit_fit_into_the_memory_of_the_chart(node, build)
     wait_for("all are recovered", lambda: node.completed(driver, "recover") >= 51, 180)
     node.cluster.api("DELETE", f"{PATH}/c0")
     driver.wait_for("claim orphaned", timeout=600)
-    assert peak_mib(driver.pid) < CHART_LIMIT_MIB
+    assert process_figures.peak(driver.pid) < CHART_LIMIT_MIB
 
 
 @needs_proc
@@ -202,7 +203,7 @@ def test_fifty_claims_that_fail_in_one_call_fit_into_the_memory_of_the_chart(nod
     driver = node.start()
 
     assert "" not in node.errors(claims)
-    assert peak_mib(driver.pid) < 0.7 * CHART_LIMIT_MIB
+    assert process_figures.peak(driver.pid) < 0.7 * CHART_LIMIT_MIB
 
 
 @needs_proc
@@ -220,7 +221,7 @@ def test_claims_that_have_grown_fit_into_the_memory_after_a_reboot_and_a_restart
         node.reboot()
         driver = node.start()
         assert node.errors(claims) == {""}
-        assert peak_mib(driver.pid) < CHART_LIMIT_MIB
+        assert process_figures.peak(driver.pid) < CHART_LIMIT_MIB
 
 
 @needs_proc
@@ -242,4 +243,4 @@ def test_a_driver_that_has_lost_a_device_lists_large_claims_within_its_memory(no
 
     wait_for("the unused device is withdrawn", lambda: published() == 1, 120)
     assert node.prepare(node.claim("plain-0")) == ""
-    assert peak_mib(driver.pid) < 0.7 * CHART_LIMIT_MIB
+    assert process_figures.peak(driver.pid) < 0.7 * CHART_LIMIT_MIB

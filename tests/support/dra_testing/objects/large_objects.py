@@ -1,8 +1,6 @@
 """The largest pods and claims that an API server accepts from the user of one namespace."""
 
 import json
-import re
-from pathlib import Path
 
 from dra_testing.objects import builders
 from testcluster.api import METADATA
@@ -75,9 +73,3 @@ def pod(name, claim_names, node="", **metadata):
 def compact(item):
     """Returns the shortest JSON, since the API server limits the size of a request."""
     return json.dumps(item, separators=(",", ":"), ensure_ascii=False).encode()
-
-
-def peak_mib(pid):
-    """Returns the most memory that a process has used. Works only on Linux."""
-    status = Path(f"/proc/{pid}/status").read_text()
-    return int(re.search(r"VmHWM:\s+(\d+)", status)[1]) // 1024
