@@ -17,6 +17,8 @@ from dra_testing.objects.builders import (
     request,
     resource,
     resource_slice,
+    taint,
+    taint_rule,
     template,
 )
 from testcluster.errors import ClusterError
@@ -80,8 +82,7 @@ def gpu(*indexes, driver=GPU):
 
 
 def rule(name, **selector):
-    taint = {"key": "example.com/broken", "effect": "NoSchedule"}
-    return resource("DeviceTaintRule", name, {"deviceSelector": selector, "taint": taint})
+    return taint_rule(name, selector, taint(effect="NoSchedule"))
 
 
 def parameters(strategy):

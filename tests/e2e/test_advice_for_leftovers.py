@@ -13,7 +13,14 @@ from dra_sandbox import pytest_plugin
 from dra_testing.driver.node_folders import GPU
 from dra_testing.e2e import advice
 from dra_testing.e2e.advice import TIMEOUT, Doctor, user_of
-from dra_testing.objects.builders import claim, device_class, request, resource, resource_slice
+from dra_testing.objects.builders import (
+    claim,
+    device_class,
+    request,
+    resource,
+    resource_slice,
+    taint_rule,
+)
 from dra_testing.objects.pods import sleeping_pod
 from dra_testing.operator.operator_process import REPAIR_FLAGS
 from dra_testing.programs.command_line import dra
@@ -129,7 +136,7 @@ def test_a_restored_rule_without_its_drain_is_deleted(sandbox, api):
     name = f"{maintenance.RULE_PREFIX}restored"
     taint = {"key": maintenance.TAINT_KEY, "value": "fan", "effect": "NoSchedule"}
     selector = {"driver": GPU, "pool": NODE, "device": "gpu-1"}
-    sandbox.apply(resource("DeviceTaintRule", name, {"deviceSelector": selector, "taint": taint}))
+    sandbox.apply(taint_rule(name, selector, taint))
     create_deployment(sandbox)
 
     assert Doctor(sandbox).advice("rule-orphaned").startswith("delete the rule")

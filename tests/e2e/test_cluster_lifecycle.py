@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from dra_testing.driver.slice_watcher import declare_node_allocatable
+from dra_testing.objects import builders
 from testcluster import cgroups, network, paths, processes, record, start, teardown
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError, ClusterError
@@ -116,17 +117,9 @@ NEW_SHAPE = {"nodeAllocatableResources": {"cpu": {"mapping": {"deviceMultiplier"
 def _kept(cluster: Cluster, shape: dict[str, Any]) -> set[str]:
     """Which fields of ``shape`` are still in the device after a dry run of creating a slice."""
     device = {"name": "d", "capacity": {"memory": {"value": "1Gi"}}, **shape}
-    content = {
-        "apiVersion": "resource.k8s.io/v1",
-        "kind": "ResourceSlice",
-        "metadata": {"name": "n-x"},
-        "spec": {
-            "driver": "x.example.com",
-            "nodeName": "by-hand",
-            "pool": {"name": "n", "generation": 1, "resourceSliceCount": 1},
-            "devices": [device],
-        },
-    }
+    content = builders.resource_slice(
+        "by-hand", device, driver="x.example.com", name="n-x", pool="n"
+    )
     path = "/apis/resource.k8s.io/v1/resourceslices?dryRun=All"
     return set(cluster.api("POST", path, content)["spec"]["devices"][0]) & set(shape)
 

@@ -23,7 +23,7 @@ from dra_testing.e2e import kind_machine
 from dra_testing.e2e.examples import Example
 from dra_testing.e2e.kind_machine import Kind, add_wheels
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.builders import claim, request, template
+from dra_testing.objects.builders import claim, request, taint_rule, template
 from dra_testing.objects.pods import sleeping_pod
 from dra_testing.programs import installed_package
 from testcluster import fixtures
@@ -414,13 +414,7 @@ def test_pods_of_tainted_devices_move_to_the_other_node(cluster: Kind, workload:
     before = workload.pod()
     taint = {"key": "example.com/bad", "effect": "NoExecute"}
     selector = {"driver": "gpu.example.com", "pool": before.pool}
-    rule = {
-        "apiVersion": "resource.k8s.io/v1",
-        "kind": "DeviceTaintRule",
-        "metadata": {"name": "whole-node"},
-        "spec": {"deviceSelector": selector, "taint": taint},
-    }
-    workload.namespace.apply(rule)
+    workload.namespace.apply(taint_rule("whole-node", selector, taint))
     wait_for("the pod was evicted", lambda: workload.pod().name != before.name, 120.0)
     after = workload.pod()
     cluster.kubectl("delete", "devicetaintrule", "whole-node")

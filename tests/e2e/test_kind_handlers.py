@@ -7,7 +7,7 @@ import pytest
 from dra_docs import sessions
 from dra_testing.e2e import kind_machine
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.builders import claim, request
+from dra_testing.objects.builders import claim, request, taint, taint_rule
 from dra_testing.objects.pods import sleeping_pod
 from dra_testing.operator.kopf_replica import HANDLER
 from testcluster import helm
@@ -57,13 +57,7 @@ def check_eviction(cluster, users, name):
     user["spec"]["containers"][0]["image"] = "busybox:1.37"
     users.apply(claim(name, request("gpu")), user)
     users.running(name, timeout=180.0)
-    taint = {"key": "example.com/bad", "effect": "NoExecute"}
-    rule = {
-        "apiVersion": "resource.k8s.io/v1",
-        "kind": "DeviceTaintRule",
-        "metadata": {"name": name},
-        "spec": {"deviceSelector": {"driver": "gpu.example.com"}, "taint": taint},
-    }
+    rule = taint_rule(name, {"driver": "gpu.example.com"}, taint("example.com/bad"))
     cluster.kubectl("create", "-f-", input=json.dumps(rule))
     wait_for(f"the pod {name} is evicted", lambda: not users.get("pods")["items"], 120.0)
     cluster.kubectl("delete", "devicetaintrule", name)

@@ -19,7 +19,7 @@ import pytest
 import yaml
 
 from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.builders import request, template
+from dra_testing.objects.builders import request, taint, taint_rule, template
 from dra_testing.objects.pods import sleeping_pod
 from testcluster import fixtures, installation
 from testcluster.cluster import Cluster
@@ -189,16 +189,9 @@ class Workload:
     def taint(self, gpu_pod: GpuPod) -> None:
         """A rule with a NoExecute taint on its device."""
         selector = {key: gpu_pod.device[key] for key in ("driver", "pool", "device")}
-        body = {
-            "apiVersion": "resource.k8s.io/v1",
-            "kind": "DeviceTaintRule",
-            "metadata": {"name": f"bad-{gpu_pod.device['device']}"},
-            "spec": {
-                "deviceSelector": selector,
-                "taint": {"key": "example.com/bad", "value": "yes", "effect": "NoExecute"},
-            },
-        }
-        self.namespace.apply(body)
+        name = f"bad-{gpu_pod.device['device']}"
+        bad = taint("example.com/bad", value="yes")
+        self.namespace.apply(taint_rule(name, selector, bad))
 
     def is_prepared(self, gpu_pod: GpuPod) -> bool:
         """Whether the driver has a CDI file for the claim."""

@@ -8,7 +8,7 @@ import yaml
 
 from dra_testing.e2e.namespace import Namespace
 from dra_testing.objects import large_objects
-from dra_testing.objects.builders import claim, request
+from dra_testing.objects.builders import claim, request, taint, taint_rule
 from dra_testing.objects.large_objects import WIDE, compact
 from dra_testing.objects.pods import sleeping_pod
 from dra_testing.programs.command_line import dra
@@ -110,10 +110,9 @@ def serve_another_tenant(cluster, name):
         other.running(user, timeout=LONG)
         (devices[user],) = other.allocated(user)
 
-    taint = {"key": "example.com/broken", "effect": "NoExecute"}
     selector = {"driver": GPU, "device": devices["evicted"]}
-    metadata = {"name": name, "annotations": {"dragoman/confirmed": "true"}}
-    rule = {"metadata": metadata, "spec": {"deviceSelector": selector, "taint": taint}}
+    confirmed = {"dragoman/confirmed": "true"}
+    rule = taint_rule(name, selector, taint(), annotations=confirmed)
     cluster.api("POST", "/apis/resource.k8s.io/v1/devicetaintrules", rule)
     wait_for("the eviction", lambda: len(other.get("pods")["items"]) == 1, LONG)
 

@@ -17,7 +17,7 @@ import pytest
 from dra_testing.e2e import pod_cgroups
 from dra_testing.e2e.namespace import Namespace
 from dra_testing.host.loop_device import LOOP, plug
-from dra_testing.objects.builders import claim, device_class, request
+from dra_testing.objects.builders import claim, device_class, request, taint, taint_rule
 from dra_testing.objects.pods import sleeping_pod
 from dra_testing.plugins.suites import on_version
 from dra_testing.programs.program import Program
@@ -211,11 +211,8 @@ def drain(scenario):
 
 
 def rule_for_all_devices(scenario):
-    taint = {"key": "example.com/all", "effect": "NoExecute"}
-    rule = {
-        "metadata": {"name": "all", "annotations": {"dragoman/confirmed": "1"}},
-        "spec": {"deviceSelector": {"all": True}, "taint": taint},
-    }
+    confirmed = {"dragoman/confirmed": "1"}
+    rule = taint_rule("all", {"all": True}, taint("example.com/all"), annotations=confirmed)
     scenario.cluster.api("POST", "/apis/resource.k8s.io/v1/devicetaintrules", rule)
     scenario.wait_gone("after-update")
     assert "taints all 8 devices" in scenario.dra("doctor")

@@ -128,8 +128,7 @@ class Node:
         """Allocates a device to a claim, prepares it, and starts a container of the same name."""
         self.publishes(device)
         claim = self.api.ok("POST", CLAIMS, builders.claim(name, builders.request("r")))
-        result = {"request": "r", "driver": DRIVER, "pool": NODE, "device": device}
-        claim["status"] = {"allocation": {"devices": {"results": [result]}}}
+        claim["status"] = builders.allocated(builders.result(DRIVER, NODE, device))
         self.api.ok("PUT", f"{CLAIMS}/{name}/status", claim)
         self.claims[name] = Claim("default", name, claim["metadata"]["uid"])
         assert self.call("kubelet", "prepare", self.claims[name]) == ""

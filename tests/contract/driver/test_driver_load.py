@@ -30,10 +30,9 @@ def others(control_plane):
     def add(numbers):
         for number in numbers:
             name = f"other-{number}"
-            where = {"nodeName": name} if number % 2 else {"allNodes": True}
-            pool = {"name": name, "generation": 1, "resourceSliceCount": 1}
-            spec = {"driver": DRIVER, "pool": pool, "devices": [{"name": "d"}], **where}
-            api.ok("POST", f"{GROUP}/resourceslices", {"metadata": {"name": name}, "spec": spec})
+            node = name if number % 2 else None
+            item = builders.resource_slice(node, {"name": "d"}, driver=DRIVER, name=name, pool=name)
+            api.ok("POST", f"{GROUP}/resourceslices", item)
             api.ok("POST", CLAIMS, builders.claim(name, builders.request("r")))
 
     with contextlib.closing(Session(control_plane.client)) as api:

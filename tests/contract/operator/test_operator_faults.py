@@ -493,9 +493,7 @@ def tainted_at(time_added: str) -> Callable[[EvictionHarness], None]:
 
     def create(harness: EvictionHarness) -> None:
         selector = {"driver": DRIVER, "pool": harness.name, "device": "dev-0"}
-        spec = {"deviceSelector": selector, "taint": {**TAINT, "timeAdded": time_added}}
-        metadata = {"name": f"{harness.name}-unusual"}
-        harness.cluster.api("POST", harness.rules, {"metadata": metadata, "spec": spec})
+        harness.create_rule("unusual", selector, {**TAINT, "timeAdded": time_added})
 
     return create
 
@@ -566,9 +564,7 @@ def test_an_unusual_object_affects_no_other(harness: EvictionHarness, unusual: s
         operator.wait_ready()
         taint = {"key": "example.com/other", "effect": "NoExecute"}
         selector = {"driver": DRIVER, "pool": harness.name, "device": "dev-1"}
-        metadata = {"name": f"{harness.name}-r"}
-        spec = {"deviceSelector": selector, "taint": taint}
-        harness.cluster.api("POST", harness.rules, {"metadata": metadata, "spec": spec})
+        harness.create_rule("r", selector, taint)
         wait_for("the other pod is evicted", lambda: harness.remaining() == {"unusual"})
         wait_for("its rule is completed", partial(is_completed, harness, "r"), timeout=30)
         whole_pool = {"spec": {"deviceSelector": {"device": None}}}

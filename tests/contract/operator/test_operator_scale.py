@@ -17,6 +17,7 @@ import pytest
 
 from dra_operator.cache import kopf_settings
 from dra_testing.api.audit import Audit
+from dra_testing.objects import builders
 from dra_testing.operator import operator_process
 from dra_testing.operator.bulk_objects import DRIVER, Harness, Requests
 from dra_testing.operator.operator_process import GROUP, USER
@@ -62,9 +63,9 @@ def pods(cluster: Cluster, namespace: str) -> int:
 
 
 def rule(cluster: Cluster, name: str, pool: str) -> None:
-    taint = {"key": "example.com/bad", "value": "yes", "effect": "NoExecute"}
-    spec = {"deviceSelector": {"driver": DRIVER, "pool": pool}, "taint": taint}
-    cluster.api("POST", f"{GROUP}/devicetaintrules", {"metadata": {"name": name}, "spec": spec})
+    taint = builders.taint("example.com/bad", value="yes")
+    body = builders.taint_rule(name, {"driver": DRIVER, "pool": pool}, taint)
+    cluster.api("POST", f"{GROUP}/devicetaintrules", body)
 
 
 def pages(events: list[dict[str, Any]]) -> Counter[tuple[str, str]]:

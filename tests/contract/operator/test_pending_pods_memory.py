@@ -136,8 +136,7 @@ def test_oversized_pods_are_skipped_and_the_others_explained(embedded_api, tmp_p
 def test_the_device_of_an_oversized_claim_still_counts_as_in_use(embedded_api, tmp_path):
     create_class_and_device(embedded_api)
     holder = embedded_api.ok("POST", CLAIMS, compact(large_objects.claim_with_parameters("holder")))
-    result = {"request": "r", "driver": "d.io", "pool": "n1", "device": "gpu-0"}
-    holder["status"] = {"allocation": {"devices": {"results": [result]}}}
+    holder["status"] = builders.allocated(builders.result("d.io", "n1", "gpu-0"))
     embedded_api.ok("PUT", f"{CLAIMS}/holder/status", compact(holder))
     create_pending(embedded_api, "waits", large_objects.claim("waits"))
 

@@ -23,6 +23,7 @@ from dra_operator.controllers.device_counts import SERIES_MAX
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, RULES, SLICES
 from dra_testing.differential.random_clusters import GPU, NIC, RandomCluster
+from dra_testing.objects import builders
 from dra_testing.plugins.soak import cases
 from dra_testing.programs import work
 
@@ -62,9 +63,8 @@ def a_slice(devices: int) -> dict[str, Any]:
 
 def a_claim(number: int) -> dict[str, Any]:
     """Uses a device, in a namespace of its own."""
-    request = {"name": "r", "exactly": {"deviceClassName": "gpu"}}
-    result = {"request": "r", "driver": DRIVER, "pool": "p", "device": f"gpu-{number}"}
-    status = {"allocation": {"devices": {"results": [result]}}}
+    request = builders.request("r", "gpu")
+    status = builders.allocated(builders.result(DRIVER, "p", f"gpu-{number}"))
     made = an_object("ResourceClaim", "c", spec={"devices": {"requests": [request]}}, status=status)
     made["metadata"]["namespace"] = f"ns-{number}"
     return made

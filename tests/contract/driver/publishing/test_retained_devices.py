@@ -15,6 +15,7 @@ import pytest
 from dra_testing.driver.kubelet import Claim, Kubelet
 from dra_testing.driver.node_folders import AllocatedDevice, Claims
 from dra_testing.driver.publisher_process import DRIVER, PublishingHarness, devices, numbered
+from dra_testing.objects import builders
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane
@@ -320,9 +321,7 @@ def test_the_scheduler_counts_what_a_removed_device_consumes(
         {"metadata": {"name": name}, "spec": {"selectors": [selector]}},
     )
     path = f"{group}/namespaces/default/resourceclaims"
-    request = {"name": "r", "exactly": {"deviceClassName": name}}
-    spec: JSON = {"devices": {"requests": [request]}}
-    cluster.api("POST", path, {"metadata": {"name": name}, "spec": spec})
+    cluster.api("POST", path, builders.claim(name, builders.request("r", name)))
     pod: JSON = {
         "nodeSelector": {},
         "containers": [{"name": "c", "image": "none", "resources": {"claims": [{"name": "r"}]}}],

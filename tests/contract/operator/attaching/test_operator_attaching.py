@@ -81,10 +81,9 @@ def operator(cluster: Cluster, fabric: FabricProcess, tmp_path: Path) -> Iterato
 
 @contextlib.contextmanager
 def broken(cluster, device):
-    taint = {"key": "example.com/broken", "effect": "NoExecute"}
-    spec = {"deviceSelector": {"driver": DRIVER, "device": device}, "taint": taint}
+    rule = builders.taint_rule("broken", {"driver": DRIVER, "device": device}, builders.taint())
     rules = f"{GROUP}/devicetaintrules"
-    cluster.api("POST", rules, {"metadata": {"name": "broken"}, "spec": spec})
+    cluster.api("POST", rules, rule)
     try:
         yield
     finally:

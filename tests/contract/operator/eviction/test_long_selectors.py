@@ -4,6 +4,7 @@ import sys
 
 import pytest
 
+from dra_testing.objects import builders
 from dra_testing.operator import operator_process
 from dra_testing.operator.operator_process import GROUP, NODE, EvictionHarness, pod_spec
 from testcluster import fixtures
@@ -44,9 +45,8 @@ def add_pending_pod(harness):
     api = harness.cluster.api
     api("PATCH", f"/api/v1/nodes/{NODE}/status", {"status": {"allocatable": {"pods": "9"}}})
     api("POST", f"{GROUP}/deviceclasses", {"metadata": {"name": "any"}, "spec": {}})
-    selector = {"cel": {"expression": f"0 in [{'1,' * 5000}]"}}
-    request = {"name": "r", "exactly": {"deviceClassName": "any", "selectors": [selector]}}
-    claim = {"metadata": {"name": "long"}, "spec": {"devices": {"requests": [request]}}}
+    selectors = builders.selectors(f"0 in [{'1,' * 5000}]")
+    claim = builders.claim("long", builders.request("r", "any", selectors=selectors))
     api("POST", f"{GROUP}/namespaces/{harness.name}/resourceclaims", claim)
     spec = pod_spec("long") | {"tolerations": [{"operator": "Exists"}]}
     pod = {"metadata": {"name": "pending"}, "spec": spec}

@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from dra_testing.objects import builders
 from dra_testing.operator import operator_process
 from dra_testing.operator.operator_process import DRIVER, EvictionHarness, Operator
 from dra_testing.plugins.suites import on_version
@@ -420,14 +421,12 @@ def test_a_pod_of_two_held_rules_is_evicted_when_it_no_longer_tolerates_a_third(
     harness.pod_with("dev-1", "tolerant", tolerations=[toleration])
     harness.wait_received()
     selector = {"driver": DRIVER, "pool": harness.name, "device": "dev-1"}
-    spec = {"deviceSelector": selector, "taint": {"key": toleration["key"], "effect": "NoExecute"}}
-    metadata = {"name": f"{harness.name}-narrow"}
-    harness.cluster.api("POST", harness.rules, {"metadata": metadata, "spec": spec})
+    harness.create_rule("narrow", selector, builders.taint(toleration["key"]))
     harness.rule("wide")
     harness.rule("wider", pool=None)
     wait_for("the pod is evicted", lambda: harness.remaining() == pods, timeout=30)
     (note,) = wait_for("an Event", lambda: harness.notes("tolerant", EVICTED[1]))
-    assert metadata["name"] in note
+    assert f"{harness.name}-narrow" in note
     wait_for(
         "both are held",
         lambda: {harness.condition(name)["reason"] for name in ("wide", "wider")} == {"Held"},

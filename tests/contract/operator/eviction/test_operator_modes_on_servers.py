@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from dra_testing.objects import builders
 from dra_testing.operator import operator_process
 from dra_testing.operator.operator_process import EvictionHarness, Operator
 from dra_testing.plugins.suites import on_version
@@ -238,13 +239,7 @@ def test_the_operator_may_write_only_its_own_rules(in_tree: Cluster, tmp_path: P
     one = {"driver": "none.example.com", "pool": "p", "device": "d"}
 
     def create(name: str, effect: str, selector: dict[str, str] = one) -> str:
-        taint = {"key": "example.com/x", "effect": effect}
-        body = {
-            "apiVersion": "resource.k8s.io/v1",
-            "kind": "DeviceTaintRule",
-            "metadata": {"name": name},
-            "spec": {"deviceSelector": selector, "taint": taint},
-        }
+        body = builders.taint_rule(name, selector, builders.taint("example.com/x", effect))
         arguments = ("create", "--dry-run=server", "-f", "-")
         text = json.dumps(body)
         return in_tree.kubectl(*arguments, input=text, check=False, kubeconfig=account)
@@ -292,10 +287,8 @@ def test_a_pod_that_its_devices_keep_pending_is_explained(in_tree: Cluster, tmp_
         in_tree.api("POST", f"{operator_process.GROUP}/deviceclasses", device_class)
         for name, memory in (("fits", "40Gi"), ("large", "80Gi")):  # explained in this order
             capacity = {"requests": {"memory": memory}}
-            exactly = {"deviceClassName": harness.name, "capacity": capacity}
-            claim = {"devices": {"requests": [{"name": "r", "exactly": exactly}]}}
-            path = f"{operator_process.GROUP}/namespaces/{harness.name}/resourceclaims"
-            in_tree.api("POST", path, {"metadata": {"name": name}, "spec": claim})
+            request = builders.request("r", harness.name, capacity=capacity)
+            harness.create(builders.claim(name, request))
             spec = {
                 "automountServiceAccountToken": False,
                 "containers": [{"name": "c", "image": "none"}],

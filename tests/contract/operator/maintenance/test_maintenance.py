@@ -27,7 +27,7 @@ from dra_core.model.taints import Effect
 from dra_sandbox.sandbox import Sandbox
 from dra_testing.api.namespace import RESOURCES
 from dra_testing.api.scheduling_harness import Harness
-from dra_testing.objects.builders import from_template, pod_spec
+from dra_testing.objects.builders import allocated, from_template, pod_spec, result
 from dra_testing.operator import operator_process
 from dra_testing.plugins.suites import on_version
 from dra_testing.programs import command_line
@@ -968,11 +968,8 @@ def test_the_status_names_the_scheduler_that_ignored_the_taint(admin):
     admin.pod("late", template, schedulerName="kai-scheduler")
     (claim,) = wait_for("the pod's claim", lambda: admin.api("GET", claims)["items"], LONG)
     uid = admin.api("GET", f"{admin.pods_path}/late")["metadata"]["uid"]
-    result = {"request": "gpu", "driver": "gpu.example.com", "pool": "node-1", "device": "gpu-0"}
-    status = {
-        "allocation": {"devices": {"results": [result]}},
-        "reservedFor": [{"resource": "pods", "name": "late", "uid": uid}],
-    }
+    gpu = result("gpu.example.com", "node-1", "gpu-0", "gpu")
+    status = allocated(gpu, pods={"late": uid})
     admin.api("PATCH", f"{claims}/{claim['metadata']['name']}/status", {"status": status})
     binding = {"metadata": {"name": "late"}, "target": {"kind": "Node", "name": "node-1"}}
     admin.api("POST", f"{admin.pods_path}/late/binding", binding)

@@ -51,10 +51,7 @@ def wait_status(cluster, name, text="", **fields):
 
 
 def publish(cluster, driver, node, devices):
-    pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
-    body = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice"}
-    body["metadata"] = {"name": f"{driver}-{node}"}
-    body["spec"] = {"driver": driver, "pool": pool, "nodeName": node, "devices": devices}
+    body = builders.resource_slice(node, *devices, driver=driver, name=f"{driver}-{node}")
     path = f"{RESOURCES}/resourceslices/{driver}-{node}?fieldManager=tests"
     cluster.api("PATCH", path, body, patch="apply")
 

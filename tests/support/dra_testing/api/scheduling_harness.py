@@ -79,10 +79,9 @@ class Harness(ApiNamespace):
     def slice(self, node: str, *devices: str | dict[str, Any], **spec: Any) -> None:
         """Create a ResourceSlice with all devices of a node."""
         listed = [{"name": item} if isinstance(item, str) else item for item in devices]
-        pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
-        body = {"driver": self.driver, "pool": pool, "nodeName": node, "devices": listed}
-        name = {"metadata": {"name": f"{node}-slice"}}
-        self.api("POST", f"{RESOURCES}/resourceslices", {**name, "spec": body | spec})
+        body = builders.resource_slice(node, *listed, driver=self.driver, name=f"{node}-slice")
+        body["spec"] |= spec
+        self.api("POST", f"{RESOURCES}/resourceslices", body)
 
     def request(self, name: str = "gpu", **exactly: Any) -> dict[str, Any]:
         """A request for devices of the driver."""

@@ -10,6 +10,7 @@ from dra_driver.claims.controller import ClaimController
 from dra_driver.claims.orphans import OrphanPolicy
 from dra_driver.process.metrics import Metrics
 from dra_testing.api.recording_client import RecordingClient
+from dra_testing.objects import builders
 
 DRIVER = "d.example.com"
 
@@ -22,12 +23,9 @@ class ClaimServer(RecordingClient):
         self.failing = {}
 
     def allocate(self, name, device, *, node="n1", uid=None):
-        result = {"request": "r", "driver": DRIVER, "pool": "n1", "device": device}
-        term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
-        allocation = {"devices": {"results": [result]}}
-        allocation["nodeSelector"] = {"nodeSelectorTerms": [term]}
+        status = builders.allocated(builders.result(DRIVER, "n1", device), node=node)
         metadata = {"namespace": "team", "name": name, "uid": uid or name, "resourceVersion": "1"}
-        self.claims[name] = {"metadata": metadata, "spec": {}, "status": {"allocation": allocation}}
+        self.claims[name] = {"metadata": metadata, "spec": {}, "status": status}
 
     def serve(self, request):
         name = request.path.removesuffix("/status").rpartition("/")[2]

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from dra_testing.driver.kubelet import Claim, Kubelet
+from dra_testing.objects import builders
 from dra_testing.programs import forks
 from dra_testing.programs.program import PROGRAM, plain_environment
 from testcluster import build, kubeconfig
@@ -189,12 +190,7 @@ class Claims:
     def make(self, results: Sequence[AllocatedDevice] | None) -> Claim:
         """Create a claim with this allocation, or without one."""
         name = f"claim-{uuid.uuid4().hex[:12]}"
-        body = {
-            "apiVersion": "resource.k8s.io/v1",
-            "kind": "ResourceClaim",
-            "metadata": {"name": name, "namespace": "default"},
-            "spec": {"devices": {"requests": _requests(results or ())}},
-        }
+        body = builders.claim(name, *_requests(results or ()), namespace="default")
         made = self.server.api("POST", _PATH, body)
         self._made.append(name)
         claim = Claim("default", name, made["metadata"]["uid"])
@@ -216,10 +212,8 @@ class Claims:
 
         It is reserved for ``pod``, and its timestamp is ``second`` after some fixed time.
         """
-        devices = {"results": self._results(results), "config": [*config]}
-        term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
-        selector = {"nodeSelector": {"nodeSelectorTerms": [term]}} if node else {}
-        status: dict[str, Any] = {"allocation": {"devices": devices, **selector}}
+        status = builders.allocated(*self._results(results), node=node)
+        status["allocation"]["devices"]["config"] = list(config)
         if second is not None:
             time = datetime(2026, 1, 1, tzinfo=UTC) + timedelta(seconds=second)
             status["allocation"]["allocationTimestamp"] = f"{time:%Y-%m-%dT%H:%M:%SZ}"

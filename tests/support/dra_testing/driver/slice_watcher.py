@@ -13,6 +13,7 @@ from dra_core import wire
 from dra_core.errors import ApiError
 from dra_service.kube.client import ApiClient
 from dra_service.kube.watch import list_all, watch
+from dra_testing.objects import builders
 from testcluster import errors
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
@@ -42,13 +43,10 @@ def declare_node_allocatable(api: Callable[..., Any], node: str) -> None:
     status = {"declaredFeatures": ["DRANodeAllocatableResources"]}
     api("PATCH", f"/api/v1/nodes/{node}/status", {"status": status})
     mapped = {"cpu": {"mapping": {"deviceMultiplier": "1"}}}
-    spec = {
-        "driver": "probe.example.com",
-        "nodeName": node,
-        "pool": {"name": "probe", "generation": 1, "resourceSliceCount": 1},
-        "devices": [{"name": "probe", "nodeAllocatableResources": mapped}],
-    }
-    probe = {"metadata": {"name": "probe"}, "spec": spec}
+    device = builders.device("probe", nodeAllocatableResources=mapped)
+    probe = builders.resource_slice(
+        node, device, driver="probe.example.com", name="probe", pool="probe"
+    )
     wait_for(
         f"admission knows the features of node {node}",
         lambda: api("POST", f"{_PATH}?dryRun=All", probe),

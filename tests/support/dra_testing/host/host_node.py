@@ -17,6 +17,7 @@ from dra_driver.process.metrics import Metrics
 from dra_driver.profiles.host import HostProfile
 from dra_testing.host.host_driver import DRIVER, NODE
 from dra_testing.host.host_kernel import Kernel
+from dra_testing.objects import builders
 
 _NO_DEFAULTS = dict.fromkeys(("fuse", "tun", "kvm", "render"))
 
@@ -93,12 +94,12 @@ class Node:
 
     def run(self, name, device, **more):
         """Prepares a claim for a device, and returns the paths that it gets."""
-        result = {"request": "r", "driver": DRIVER, "pool": NODE, "device": device, **more}
+        result = builders.result(DRIVER, NODE, device) | more
         claim = wire.claim_from_json(
             {
                 "metadata": {"namespace": "d", "name": name, "uid": str(uuid.uuid4())},
                 "spec": {"devices": {}},
-                "status": {"allocation": {"devices": {"results": [result]}}},
+                "status": builders.allocated(result),
             }
         )
         self.controller.preparer.ensure_prepared(claim)

@@ -119,11 +119,9 @@ class AttachingHarness(ApiNamespace):
             }
             for index in range(count)
         ]
-        pool = {"name": "fabric", "generation": 1, "resourceSliceCount": 1}
-        spec = {"driver": driver, "pool": pool, "allNodes": True, "devices": devices}
+        body = builders.resource_slice(None, *devices, driver=driver, name=name, pool="fabric")
         with contextlib.suppress(ApiError):
             self.cluster.api("DELETE", f"{GROUP}/resourceslices/{name}")
-        body = {"metadata": {"name": name}, "spec": spec}
         self.cluster.api("POST", f"{GROUP}/resourceslices", body)
 
     def pod(self, name: str, *drivers: str, node: str = "", **fields: Any) -> None:

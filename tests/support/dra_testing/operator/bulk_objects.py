@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any
 
-from dra_testing.objects.builders import claim, request
+from dra_testing.objects.builders import allocated, claim, request, result
 from dra_testing.operator.operator_process import GROUP, NODE, pod_spec
 from testcluster.api import METADATA, Session
 from testcluster.cluster import Cluster
@@ -163,11 +163,7 @@ def pod_status(*, whole: bool = False) -> dict[str, Any]:
 
 def claim_status(pool: str, device: str, pod: str, uid: str) -> dict[str, Any]:
     """Of an allocated claim that is reserved for a pod."""
-    result = {"request": "r", "driver": DRIVER, "pool": pool, "device": device}
-    return {
-        "allocation": {"devices": {"results": [result]}},
-        "reservedFor": [{"resource": "pods", "name": pod, "uid": uid}],
-    }
+    return allocated(result(DRIVER, pool, device), pods={pod: uid})
 
 
 def slice_body(name: str, pool: str, devices: Iterable[int]) -> dict[str, Any]:

@@ -25,6 +25,7 @@ from dra_operator.maintenance.dependencies import Dependencies
 from dra_operator.process.interfaces import EvictionRefused
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, RULES, SLICES
 from dra_operator.process.work_queue import WorkQueue
+from dra_testing.objects import builders
 
 T0 = datetime(2026, 1, 1, tzinfo=UTC)
 V1, DRIVER = "resource.k8s.io/v1", "gpu.example.com"
@@ -108,14 +109,8 @@ class Server:
             return {"apiVersion": V1, "metadata": {}, "items": items}
 
     def slice(self) -> JSON:
-        pool = {"name": "node", "generation": 1, "resourceSliceCount": 1}
-        devices = [
-            {"name": name, "attributes": {"named": {"bool": name in NAMED}}}
-            for name in self.devices
-        ]
-        spec = {"driver": DRIVER, "pool": pool, "nodeName": "node", "devices": devices}
-        metadata = {"name": "s", "uid": "s"}
-        return {"apiVersion": V1, "kind": "ResourceSlice", "metadata": metadata, "spec": spec}
+        devices = [builders.device(name, {"named": name in NAMED}) for name in self.devices]
+        return builders.resource_slice("node", *devices, driver=DRIVER, name="s", uid="s")
 
     def create_rule(self, data: JSON) -> None:
         with self._request():
@@ -181,11 +176,8 @@ class Server:
         uids = [PodUID(f"{name}-{number}") for number in range(pods)]
         for uid in uids:
             self.pods[uid] = Pod("ns", uid, uid, (PodClaim(name),), "node", priority, self.now())
-        result = {"request": "r", "driver": DRIVER, "pool": "node", "device": name}
-        status = {
-            "allocation": {"devices": {"results": [result]}},
-            "reservedFor": [{"resource": "pods", "name": uid, "uid": uid} for uid in uids],
-        }
+        result = builders.result(DRIVER, "node", name)
+        status = builders.allocated(result, pods={uid: uid for uid in uids})
         metadata = {"namespace": "ns", "name": name, "uid": name}
         claim = {"apiVersion": V1, "kind": "ResourceClaim", "metadata": metadata, "status": status}
         self.claim_objects[name] = claim

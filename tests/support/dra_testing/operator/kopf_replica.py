@@ -5,6 +5,7 @@ import json
 import re
 import sys
 
+from dra_testing.objects import builders
 from dra_testing.operator import operator_process
 from dra_testing.operator.faulty_operator import LONG
 from dra_testing.operator.operator_process import NAMESPACE, EvictionHarness
@@ -82,8 +83,7 @@ class Replica(Program):
 
 class HandlersHarness(EvictionHarness):
     def create_claim(self, name):
-        spec = {"devices": {"requests": [{"name": "r", "exactly": {"deviceClassName": "any"}}]}}
-        self.cluster.api("POST", self._claims, {"metadata": {"name": name}, "spec": spec})
+        self.create(builders.claim(name, builders.request("r", "any")))
         return f"{self._claims}/{name}"
 
     def wait_labelled(self, claim):

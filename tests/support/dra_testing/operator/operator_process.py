@@ -126,8 +126,7 @@ class EvictionHarness(ApiNamespace):
         made = self.cluster.api(
             "POST", self._claims, builders.claim(name, builders.request("r", "any"))
         )
-        one = {"request": "r", "driver": DRIVER, "pool": self.name, "device": device, **result}
-        made["status"] = {"allocation": {"devices": {"results": [one]}}}
+        made["status"] = builders.allocated(builders.result(DRIVER, self.name, device) | result)
         made["metadata"]["finalizers"] = ["resource.kubernetes.io/delete-protection"]
         self.cluster.api("PUT", f"{self._claims}/{name}", made)
         current = self.read_claim(name) | {"status": made["status"]}
@@ -138,18 +137,12 @@ class EvictionHarness(ApiNamespace):
         made = self.cluster.api(
             "POST", self._claims, builders.claim(name, builders.request("r", "any"))
         )
-        result = {"request": "r", "driver": DRIVER, "pool": self.name, "device": device}
+        result = builders.result(DRIVER, self.name, device)
         result["bindingConditions"] = ["example.com/Attached"]
         result["bindingFailureConditions"] = ["example.com/Failed"]
-        node = {"key": "metadata.name", "operator": "In", "values": [NODE]}
-        allocation = {
-            "devices": {"results": [result]},
-            "nodeSelector": {"nodeSelectorTerms": [{"matchFields": [node]}]},
-            "allocationTimestamp": made["metadata"]["creationTimestamp"],
-        }
-        self.cluster.api(
-            "PUT", f"{self._claims}/{name}/status", made | {"status": {"allocation": allocation}}
-        )
+        status = builders.allocated(result, node=NODE)
+        status["allocation"]["allocationTimestamp"] = made["metadata"]["creationTimestamp"]
+        self.cluster.api("PUT", f"{self._claims}/{name}/status", made | {"status": status})
 
     def pod_with(self, device: str, name: str, **result: Any) -> None:
         """A running pod, and a claim with the same name."""
@@ -200,10 +193,12 @@ class EvictionHarness(ApiNamespace):
         taint = {"key": "example.com/bad", "value": "yes", "effect": effect}
         where = {"driver": DRIVER, "pool": self.name, **selector}
         where = {field: value for field, value in where.items() if value is not None}
-        body = {
-            "metadata": {"name": f"{self.name}-{name}"},
-            "spec": {"deviceSelector": where, "taint": taint},
-        }
+        self.create_rule(name, where, taint)
+
+    def create_rule(self, name: str, selector: Any, taint: dict[str, Any]) -> None:
+        """A rule with exactly this selector and taint, in the version that the cluster serves."""
+        spec = {"deviceSelector": selector, "taint": taint}
+        body = {"metadata": {"name": f"{self.name}-{name}"}, "spec": spec}
         self.cluster.api("POST", self.rules, body)
 
     def wait_received(self) -> None:
@@ -228,18 +223,18 @@ class EvictionHarness(ApiNamespace):
 
     def slice(self, name: str, *devices: dict[str, Any]) -> None:
         """Create or replace a slice of the pool."""
-        path = f"{GROUP}/resourceslices/{self.name}-{name}"
-        pool = {"name": self.name, "generation": 1, "resourceSliceCount": 1}
-        spec = {"driver": DRIVER, "pool": pool, "nodeName": NODE, "devices": list(devices)}
-        metadata: dict[str, Any] = {"name": f"{self.name}-{name}"}
+        full_name = f"{self.name}-{name}"
+        path = f"{GROUP}/resourceslices/{full_name}"
+        body = builders.resource_slice(
+            NODE, *devices, driver=DRIVER, name=full_name, pool=self.name
+        )
         try:
             found = self.cluster.api("GET", path)
         except ApiError:
-            body = {"metadata": metadata, "spec": spec}
             self.cluster.api("POST", f"{GROUP}/resourceslices", body)
             return
-        metadata["resourceVersion"] = found["metadata"]["resourceVersion"]
-        self.cluster.api("PUT", path, {"metadata": metadata, "spec": spec})
+        body["metadata"]["resourceVersion"] = found["metadata"]["resourceVersion"]
+        self.cluster.api("PUT", path, body)
 
     def budget(self, available: int, budget: str = "b", **labels: str) -> None:
         """Create or change a PodDisruptionBudget for pods with these labels."""

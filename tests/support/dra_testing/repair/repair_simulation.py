@@ -205,15 +205,9 @@ class RepairSimulation(RecordStore):
     def drain(self, *, evict=True):
         for name, item in self.drains.items():
             for selector in item["spec"]["devices"]:
-                self.rules[f"{name}-{selector['device']}"] = {
-                    "apiVersion": V1,
-                    "kind": "DeviceTaintRule",
-                    "metadata": {"name": name, "uid": f"{name}-{selector['device']}"},
-                    "spec": {
-                        "deviceSelector": selector,
-                        "taint": {"key": TAINT_KEY, "value": name, "effect": "NoSchedule"},
-                    },
-                }
+                uid = f"{name}-{selector['device']}"
+                taint = builders.taint(TAINT_KEY, "NoSchedule", value=name)
+                self.rules[uid] = builders.taint_rule(name, selector, taint, uid=uid)
             left = self.users.keys() & _names(item)
             phase = "Draining" if left else "Done"
             item["status"] = {"observedGeneration": 1, "phase": phase, "message": phase}
@@ -262,10 +256,7 @@ class RepairSimulation(RecordStore):
             }
             for name in self.devices
         ]
-        pool = {"name": "node", "generation": 1, "resourceSliceCount": 1}
-        spec = {"driver": DRIVER, "pool": pool, "nodeName": "node", "devices": devices}
-        metadata = {"name": "s", "uid": "s"}
-        return {"apiVersion": V1, "kind": "ResourceSlice", "metadata": metadata, "spec": spec}
+        return builders.resource_slice("node", *devices, driver=DRIVER, name="s", uid="s")
 
     # -- the client of the controller
 
@@ -426,9 +417,7 @@ def health_status(*, unhealthy):
 
 def workload(name, node, device, *, unhealthy, driver=DRIVER):
     metadata = {"name": name, "namespace": "default", "uid": name}
-    result = {"request": "r", "driver": driver, "pool": node, "device": device}
-    reserved = [{"resource": "pods", "name": name, "uid": name}]
-    status = {"allocation": {"devices": {"results": [result]}}, "reservedFor": reserved}
+    status = builders.allocated(builders.result(driver, node, device), pods={name: name})
     health = {"resourceID": "a/b=c", "health": "Unhealthy" if unhealthy else "Healthy"}
     health |= {"message": unhealthy} if isinstance(unhealthy, str) else {}
     container = {"allocatedResourcesStatus": [{"name": "claim:gpu", "resources": [health]}]}

@@ -20,6 +20,7 @@ from dra_testing.driver.publisher_in_memory import (
     device,
     pool,
 )
+from dra_testing.objects import builders
 
 SLICES = "/apis/resource.k8s.io/v1/resourceslices"
 MARK = {"dragoman/publisher": Text(".*identity.*host")}
@@ -208,8 +209,7 @@ def test_a_slice_that_another_node_takes_over_is_gone_for_this_one(server):
 
 def test_only_claims_of_the_driver_without_admin_access_keep_a_removed_device(server):
     def claim(name, **fields):
-        result = {"request": "r", "driver": DRIVER, "pool": "n1", "device": "a"} | fields
-        status = {"allocation": {"devices": {"results": [result]}}}
+        status = builders.allocated(builders.result(DRIVER, "n1", "a") | fields)
         return {"metadata": {"namespace": "team", "name": name, "uid": name}, "status": status}
 
     server.listed = [

@@ -19,7 +19,7 @@ from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, PODS, RULES
 from dra_operator.repair import nodes
 from dra_operator.repair.dependencies import RepairSettings
-from dra_testing.objects import large_objects
+from dra_testing.objects import builders, large_objects
 from dra_testing.objects.large_objects import WIDE, owner
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
@@ -35,11 +35,8 @@ def pod(claim_names=("c",), node="node-1", spec=None, **metadata):
 
 def claim(name="c", tolerations=(), **metadata):
     made = large_objects.claim(name, namespace="team", uid=name, **metadata)
-    result = {"request": "r", **DEVICE._asdict(), "tolerations": list(tolerations)}
-    made["status"] = {
-        "allocation": {"devices": {"results": [result]}},
-        "reservedFor": [{"resource": "pods", "name": "p", "uid": "p"}],
-    }
+    result = builders.result(*DEVICE, tolerations=list(tolerations))
+    made["status"] = builders.allocated(result, pods={"p": "p"})
     return made
 
 
@@ -50,10 +47,7 @@ def new_store(*, empty_effect=True):
 def tainted(*objects, **options):
     """Returns a cache with the objects, and with a NoExecute taint on the device."""
     store = new_store(**options)
-    taint = {"key": "example.com/broken", "effect": "NoExecute"}
-    rule = {"apiVersion": "resource.k8s.io/v1", "kind": "DeviceTaintRule"}
-    rule["metadata"] = {"name": "broken", "uid": "broken"}
-    rule["spec"] = {"deviceSelector": DEVICE._asdict(), "taint": taint}
+    rule = builders.taint_rule("broken", DEVICE._asdict(), builders.taint(), uid="broken")
     store.handle(RULES, "ADDED", rule)
     for item in objects:
         store.handle(PODS if item["kind"] == "Pod" else CLAIMS, "ADDED", item)

@@ -49,6 +49,7 @@ from dra_operator.process.interfaces import Dependencies, EvictionRefused, Mode,
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import PODS, RULES, SLICES
 from dra_service.process.backoff import Backoff, RateLimiter
+from dra_testing.objects import builders
 from dra_testing.programs.metric_values import values
 
 T0 = datetime(2026, 1, 1, 12, 0, tzinfo=UTC)
@@ -908,10 +909,9 @@ def annotated(generation: int, value: str | None, message: str = "") -> DeviceTa
     condition = {"type": "EvictionInProgress", "status": "True", "reason": "PodsPendingEviction"}
     condition |= {"message": message, "observedGeneration": generation}
     annotations = {} if value is None else {CONFIRMED: value}
-    metadata = {"name": "r1", "uid": "r1", "generation": generation, "annotations": annotations}
-    item = {"apiVersion": "resource.k8s.io/v1", "kind": "DeviceTaintRule", "metadata": metadata}
-    spec = {"deviceSelector": {}, "taint": {"key": "k", "effect": "NoExecute"}}
-    return reduced.rule(item | {"spec": spec, "status": {"conditions": [condition]}})
+    metadata = {"uid": "r1", "generation": generation, "annotations": annotations}
+    item = builders.taint_rule("r1", {}, builders.taint("k"), **metadata)
+    return reduced.rule(item | {"status": {"conditions": [condition]}})
 
 
 IN_PROGRESS = in_progress(EvictionProgress(pending=20, confirmed=True), 2, None).message

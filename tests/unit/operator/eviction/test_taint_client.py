@@ -10,6 +10,7 @@ from dra_core.model.devices import DeviceId
 from dra_core.pools import taints
 from dra_core.wire import reduced
 from dra_operator.eviction.taint_client import TaintClient
+from dra_testing.objects import builders
 
 GROUP = "/apis/resource.k8s.io/v1"
 DEVICE = DeviceId("gpu.example.com", "node", "gpu-0")
@@ -18,9 +19,7 @@ TAINT = {"key": "example.com/bad", "effect": "NoExecute", "timeAdded": "2026-01-
 
 
 def rule(uid="u", taint=TAINT, **selector):
-    spec = {"deviceSelector": DEVICE._asdict() | selector, "taint": taint}
-    kind = {"apiVersion": "resource.k8s.io/v1", "kind": "DeviceTaintRule"}
-    return kind | {"metadata": {"name": "source", "uid": uid}, "spec": spec}
+    return builders.taint_rule("source", DEVICE._asdict() | selector, taint, uid=uid)
 
 
 def resource_slice(

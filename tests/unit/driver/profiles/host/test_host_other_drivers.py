@@ -11,6 +11,7 @@ from dra_core import wire
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_testing.host.host_driver import DRIVER, NODE, Host
 from dra_testing.host.host_tree import HostTree
+from dra_testing.objects import builders
 
 CARD = "GPU-5a1c0000-1111-2222-3333-444444444440"
 PART = "MIG-5a1c0000-1111-2222-3333-444444444441"
@@ -37,10 +38,7 @@ def host(tmp_path):
 
 
 def resource_slice(driver, *devices):
-    pool = {"name": NODE, "generation": 1, "resourceSliceCount": 1}
-    spec = {"driver": driver, "nodeName": NODE, "pool": pool, "devices": list(devices)}
-    kind = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice"}
-    return kind | {"metadata": {"name": driver}, "spec": spec}
+    return builders.resource_slice(NODE, *devices, driver=driver, name=driver)
 
 
 def device(attributes, name="theirs"):
