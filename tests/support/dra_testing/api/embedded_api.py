@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import copy
+import functools
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from unittest import mock
 
 import pytest
 
 from dra_sandbox.apiserver import ApiServer
+from dra_sandbox.apiserver.openapi import Types
 from dra_testing.api import http_stub
 from testcluster.api import Api
 
@@ -29,13 +33,25 @@ def kubelet(api: Api, node: str, log: str) -> Iterator[None]:
         yield
 
 
+_read_types = functools.cache(Types)
+
+
+def _copy_of_types(minor: int) -> Types:
+    """Saves each server the reading of the built-in types. It adds its CRDs to its own tables."""
+    types = copy.copy(_read_types(minor))
+    for name, table in vars(types).items():
+        setattr(types, name, copy.copy(table))
+    return types
+
+
 @contextmanager
 def serve(minor: int = 37, **gates: bool) -> Iterator[Api]:
     """A new API server."""
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever, name="embedded-api")
     thread.start()
-    server = ApiServer(minor, gates)
+    with mock.patch("dra_sandbox.apiserver.server.Types", _copy_of_types):
+        server = ApiServer(minor, gates)
     try:
         yield Api(asyncio.run_coroutine_threadsafe(server.start(), loop).result())
     finally:
