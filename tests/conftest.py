@@ -14,6 +14,7 @@ pytest_plugins = [
     "dra_testing.plugins.selection",
     "dra_testing.driver.fixtures",
     "dra_testing.plugins.safety_rules",
+    "dra_testing.plugins.less_waiting",
     "dra_testing.cel.go_oracle",
     "dra_testing.api.embedded_api",
 ]

@@ -18,9 +18,8 @@ COMMANDS = ["doctor", "drain fuse --dry-run=client", "cordon fuse --dry-run=clie
 
 
 @pytest.fixture
-def proxy(embedded_api, tmp_path, monkeypatch):
+def proxy(embedded_api, tmp_path, doctor_without_pause):
     """A cluster with the ConfigMap, a host device on n1, and a device that has no node."""
-    monkeypatch.setattr("dra_cli.commands.doctor._PAUSE", 0)
     crd = yaml.safe_load(files("dra_sandbox").joinpath("devicemaintenance.yaml").read_text())
     embedded_api.ok("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd)
     embedded_api.ok("POST", "/api/v1/nodes", {"metadata": {"name": "n1"}})

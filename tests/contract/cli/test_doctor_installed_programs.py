@@ -18,8 +18,7 @@ LONG_AGO = "2020-01-01T00:00:00.000000Z"
 
 
 @pytest.fixture
-def config(embedded_api, tmp_path, monkeypatch):
-    monkeypatch.setattr("dra_cli.commands.doctor._PAUSE", 0)
+def config(embedded_api, tmp_path, doctor_without_pause):
     return kubeconfig.write(tmp_path / "config", embedded_api.url)
 
 

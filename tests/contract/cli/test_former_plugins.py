@@ -20,6 +20,7 @@ def pod(name, node="n1", **status):
 
 @pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("phase", ["Pending", "Running"])
+@pytest.mark.usefixtures("doctor_without_pause")
 def test_the_pods_to_delete_are_named(embedded_api, tmp_path, phase):
     api, config = Api(embedded_api.url), kubeconfig.write(tmp_path / "config", embedded_api.url)
 

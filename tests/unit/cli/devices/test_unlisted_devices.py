@@ -112,6 +112,7 @@ NETWORK_DRIVERS = {
 
 @pytest.mark.parametrize("source", ["files", "cluster"])
 @pytest.mark.parametrize("case", NETWORK_DRIVERS.values(), ids=NETWORK_DRIVERS)
+@pytest.mark.usefixtures("doctor_without_pause")
 def test_the_notice_is_silent_where_doctor_finds_a_pool_hidden(
     embedded_api, tmp_path, source, case
 ):
