@@ -24,6 +24,7 @@ RELEASES = {
     "0.7.0": "367f2345",
     "0.8.0": "306b2611",
     "0.9.0": "9d7f3af3",
+    "0.10.0": "97f4f445",
 }
 FIRST = RELEASES["1037c30"]
 #: The commit to compare with: `make bench AGAINST=…`.
