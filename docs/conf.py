@@ -21,6 +21,7 @@ include_patterns = [
     "examples/README.md",
     "examples/*/README.md",
     "manifests/**",
+    "tests/README.md",
     "tests/cluster/*.md",
     "tests/oracle/*.md",
 ]

@@ -44,6 +44,14 @@ def test_links_and_mentions_of_pages_lead_somewhere():
     ] == []
 
 
+def test_the_model_tests_are_those_of_their_files():
+    page = (REPOSITORY / "tests/README.md").read_text()
+    models = re.findall(r"from \[\S+\]\((\S+)\).*?```python\n(.*?)```", page, re.DOTALL)
+    assert len(models) == 3
+    for file, code in models:
+        assert code in (REPOSITORY / "tests" / file).read_text()
+
+
 def test_examples_stop_programs_by_process_id():
     """In a dash script, killing a job fails, and its program keeps running."""
     pages = [REPOSITORY / "README.md", *REPOSITORY.glob("examples/*/README.md")]

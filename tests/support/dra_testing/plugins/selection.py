@@ -91,9 +91,7 @@ def pytest_collection() -> Generator[None, object, object]:
 def pytest_report_header(config: pytest.Config) -> list[str]:
     lines = [f"seed: {os.environ['DRAGOMAN_SEED']}"]
     if config.getoption("is_plain_run", False):
-        lines.append(
-            "of folders, only the tests of `make test` run; CONTRIBUTING.md has the others"
-        )
+        lines.append("of folders, only the tests of `make test` run; see tests/README.md")
     return lines
 
 
