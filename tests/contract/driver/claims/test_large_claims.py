@@ -137,7 +137,9 @@ def test_a_prepared_claim_is_served_after_it_has_grown(node, left):
     driver = node.start()
     claim = node.allocated(large_objects.claim("grows"), "described-0")
     assert node.prepare(claim) == ""
-    node.grow(claim)
+    # Unlike grow(), this keeps the record of who owns the status, without which none is cleared.
+    heavy = {"annotations": {"list": "0," * 125_000}}
+    node.cluster.api("PATCH", f"{PATH}/grows", {"metadata": heavy})
     assert node.weight(claim) > CLAIM_LIMIT
     driver.stop()
     if left == "the checkpoint":
