@@ -155,6 +155,18 @@ def test_a_set_of_whatever_is_there_is_offered_with_a_warning(tree, case):
     assert host.prepared(name).device_nodes
 
 
+@pytest.mark.parametrize(
+    ("paths", "named"),
+    [(["/dev/loop[0]", "/dev/loop1"], "loop1"), (["/dev/loop0", "/dev/loop[1]"], "loop0")],
+)
+def test_a_mount_that_only_warns_does_not_hide_one_that_withholds(tree, paths, named):
+    tree.mount("loop0")
+    tree.mount("loop1")
+    host = host_with(tree, {"together": paths})
+    assert host.names() == []
+    assert f"mounted from {named}; unmount it" in host.pool().problems["device s"]
+
+
 def test_a_read_only_file_is_offered_without_a_warning(tree):
     tree.mount("sda1")
     host = host_with(tree, group("/dev/sda", permissions="r"))
