@@ -1,18 +1,17 @@
 """A real Prometheus scrapes a driver and two operators, and evaluates the shipped rules."""
 
 import contextlib
-import http.server
 import json
 import math
 import os
 import re
-import threading
 from pathlib import Path
 
 import pytest
 
 from dra_core.control.maintenance import KIND
 from dra_sandbox.sandbox import Sandbox
+from dra_testing.api import http_stub
 from dra_testing.api.fault_proxy import FaultProxy
 from dra_testing.objects import builders
 from dra_testing.operator.operator_process import pod_spec
@@ -51,17 +50,11 @@ def shortened_rules(seconds):
     return rules
 
 
-class NodeMetrics(http.server.BaseHTTPRequestHandler):
+class NodeMetrics(http_stub.QuietHandler):
     """Stands in for kube-state-metrics."""
 
-    def do_GET(self):
-        self.send_response(200)
-        self.send_header("Content-Type", "text/plain; version=0.0.4")
-        self.end_headers()
-        self.wfile.write(f'kube_node_info{{node="{NODE}"}} 1\n'.encode())
-
-    def log_message(self, *_arguments):
-        """Disable the log of requests."""
+    def do_GET(self):  # noqa: N802 - http.server's name
+        self.send_metrics(f'kube_node_info{{node="{NODE}"}} 1\n')
 
 
 class Site:
@@ -82,9 +75,7 @@ class Site:
         for name in ("operator-a", "operator-b"):
             self._start_operator(name)
             stack.callback(self._stop_operator, name)
-        server = stack.enter_context(http.server.HTTPServer(("127.0.0.1", 0), NodeMetrics))
-        threading.Thread(target=server.serve_forever).start()
-        stack.callback(server.shutdown)
+        server = stack.enter_context(http_stub.serve(NodeMetrics))
         self.addresses["kube-state-metrics"] = f"127.0.0.1:{server.server_port}"
         rules = shortened_rules(self.wait_seconds)
         self.prometheus = stack.enter_context(prometheus.running(folder, rules, self.addresses))

@@ -4,10 +4,7 @@ import contextlib
 import csv
 import json
 import re
-import socket
 import subprocess
-import threading
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.request import urlopen
 
 import pytest
@@ -15,10 +12,12 @@ import yaml
 
 from dra_core.control import maintenance
 from dra_core.repair.repair_policy import PATH
+from dra_testing.api import http_stub
 from dra_testing.api.namespace import RESOURCES
 from dra_testing.objects.builders import resource, resource_slice
 from dra_testing.operator import operator_process
 from dra_testing.programs.command_line import dra
+from dra_testing.programs.program import reserved_socket
 from dra_testing.programs.promtool import find_promtool
 from dra_testing.repair.card_simulation import DRIVER, Card
 from dra_testing.repair.nvidia_simulation import NO_FAULT_OF_THE_CARD, RECIPES
@@ -174,26 +173,19 @@ def exporter(cards, xids, counters):
     ``counters`` are those that are turned on besides the defaults.
     """
 
-    class Handler(BaseHTTPRequestHandler):
-        def do_GET(self):
-            self.send_response(200)
-            self.send_header("Content-Type", "text/plain; version=0.0.4")
-            self.end_headers()
+    class Handler(http_stub.QuietHandler):
+        def do_GET(self):  # noqa: N802 - http.server's name
+            text = ""
             for card in cards:
                 labels = f'UUID="{card.uuid}",pci_bus_id="0000{card.address.upper()}",hostname="n"'
-                text = f"DCGM_FI_DEV_GPU_TEMP{{{labels}}} 40\n"
+                text += f"DCGM_FI_DEV_GPU_TEMP{{{labels}}} 40\n"
                 if xid := xids.get(card):
                     text += f'DCGM_FI_DEV_XID_ERRORS{{{labels},err_code="{xid}"}} {xid}\n'
                 text += "".join(f"{name}{{{labels}}} 0\n" for name in counters)
-                self.wfile.write(text.encode())
+            self.send_metrics(text)
 
-        def log_message(self, *_):
-            pass
-
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+    with http_stub.serve(Handler) as server:
         yield f"127.0.0.1:{server.server_port}"
-        server.shutdown()
 
 
 def prometheus_command(folder, target, port):
@@ -228,10 +220,7 @@ def test_a_new_xid_in_prometheus_takes_its_card_through_the_loop(pytestconfig, t
     xids = {old: 79}
     counters = []
     with contextlib.ExitStack() as stack:
-        reserved = stack.enter_context(socket.socket())
-        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reserved.bind(("127.0.0.1", 0))
-        port = reserved.getsockname()[1]
+        port = stack.enter_context(reserved_socket()).getsockname()[1]
         target = stack.enter_context(exporter(cards, xids, counters))
         command = prometheus_command(tmp_path, target, port)
         flags = f"--prometheus-url=http://127.0.0.1:{port}", "--prometheus-interval=0.5"

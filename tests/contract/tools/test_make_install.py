@@ -1,14 +1,13 @@
 """``make install``, with scripts in place of docker, kubectl and helm."""
 
-import http.server
 import re
 import shutil
 import subprocess
-import threading
 
 import pytest
 
 import dra_core
+from dra_testing.api import http_stub
 from testcluster import kubeconfig
 from testcluster.repository import REPOSITORY
 
@@ -146,19 +145,15 @@ def url_with_path(embedded_api):
     """The address of a gateway that serves the cluster below a path, as Rancher does."""
     prefix = "/k8s/clusters/c-1"
 
-    class Gateway(http.server.BaseHTTPRequestHandler):
-        def do_GET(self):
+    class Gateway(http_stub.QuietHandler):
+        def do_GET(self):  # noqa: N802 - http.server's name
             if not self.path.startswith(prefix):
                 self.send_error(404)
                 return
-            self.send_response(307)
-            self.send_header("Location", embedded_api.url + self.path.removeprefix(prefix))
-            self.end_headers()
+            self.send(307, b"", Location=embedded_api.url + self.path.removeprefix(prefix))
 
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Gateway) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        yield f"http://127.0.0.1:{server.server_port}{prefix}"
-        server.shutdown()
+    with http_stub.serve(Gateway) as server:
+        yield server.url + prefix
 
 
 @pytest.mark.slow

@@ -27,6 +27,10 @@ class QuietHandler(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(content)
 
+    def send_metrics(self, text: str) -> None:
+        """Answers a scrape of Prometheus."""
+        self.send(200, text.encode(), **{"Content-Type": "text/plain; version=0.0.4"})
+
     def log_message(self, *_: Any) -> None: ...
 
 
