@@ -10,6 +10,7 @@ import yaml
 from dra_operator.repair.prometheus import Alert
 from dra_testing.repair.fleet_simulation import FleetSimulation
 from dra_testing.repair.nvidia_simulation import RECIPES
+from dra_testing.repair.xids import FALLEN_OFF_THE_BUS, NVLINK_NETIR_ERROR, RECOVERY_ACTION_CHANGED
 from testcluster import build
 from testcluster.errors import Unavailable
 from testcluster.progress import Progress
@@ -29,7 +30,7 @@ def kustomize(folder):
 
 def test_a_changed_recovery_action_gets_a_reset():
     cluster = FleetSimulation()
-    cluster.report_xid(cluster.cards[0], 149, 154)
+    cluster.report_xid(cluster.cards[0], NVLINK_NETIR_ERROR, RECOVERY_ACTION_CHANGED)
     cluster.run_until_outcomes("Returned")
     assert len(cluster.resets) == 1
 
@@ -43,7 +44,7 @@ def test_a_card_that_is_lost_again_and_again_gets_two_reboots(recipe):
         if recipe == "nvidia-alerts":
             cluster.alert(cluster.cards[0], needs="reboot")
         else:
-            cluster.report_xid(cluster.cards[0], 79)
+            cluster.report_xid(cluster.cards[0], FALLEN_OFF_THE_BUS)
 
     for _ in range(2):
         lose_card()

@@ -21,6 +21,7 @@ from dra_testing.programs.program import reserved_socket
 from dra_testing.programs.promtool import find_promtool
 from dra_testing.repair.card_simulation import DRIVER, Card
 from dra_testing.repair.nvidia_simulation import NO_FAULT_OF_THE_CARD, RECIPES
+from dra_testing.repair.xids import DOUBLE_BIT_ECC_ERROR, FALLEN_OFF_THE_BUS, STOPPED_PROCESSING
 from testcluster import packages
 from testcluster.polling import wait_for
 from testcluster.progress import Progress
@@ -217,7 +218,7 @@ def test_a_new_xid_in_prometheus_takes_its_card_through_the_loop(pytestconfig, t
     if not packages.program("apt-get"):
         pytest.skip("needs Debian's package of Prometheus")
     old, harmless, failing = cards = [Card("n", number, number) for number in range(3)]
-    xids = {old: 79}
+    xids = {old: FALLEN_OFF_THE_BUS}
     counters = []
     with contextlib.ExitStack() as stack:
         port = stack.enter_context(reserved_socket()).getsockname()[1]
@@ -259,7 +260,7 @@ def test_a_new_xid_in_prometheus_takes_its_card_through_the_loop(pytestconfig, t
                 60,
                 forgiving=(OSError,),
             )
-            xids |= {harmless: 43, failing: 48}
+            xids |= {harmless: STOPPED_PROCESSING, failing: DOUBLE_BIT_ECC_ERROR}
             assert says('"Repairing"')["repairs"][0]["fault"] == "alert NvidiaGpuXid: Xid 48 on n"
         end_pod("fix")
         says("-test-1 is pending")

@@ -18,3 +18,5 @@ FALLEN_OFF_THE_BUS = 79
 GSP_TIMEOUT = 119
 GSP_ERROR = 120
 NVLINK_NETIR_ERROR = 149
+#: Follows another Xid, and says that the card now needs a reset or a reboot.
+RECOVERY_ACTION_CHANGED = 154
