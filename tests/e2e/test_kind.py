@@ -1,8 +1,8 @@
 """``make kind`` of a new driver, ``make kind-up kind-demo kind-down``, and what needs two nodes.
 
 All tests share one cluster. When the whole file runs, a new driver creates it, with a package that
-came from a wheel. In the gate, ``make kind-up`` creates it, as in the README. That target and the
-demo run in the folder that a package from a git URL has written.
+came from a wheel. Before a merge, ``make kind-up`` creates it, as in the README. That target and
+the demo run in the folder that a package from a git URL has written.
 """
 
 from __future__ import annotations

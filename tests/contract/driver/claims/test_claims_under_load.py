@@ -7,7 +7,6 @@ import concurrent.futures
 import random
 import threading
 import time
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -15,9 +14,6 @@ from dra_testing.driver.kubelet import Claim
 from dra_testing.driver.prepared_claims import Node
 from dra_testing.plugins.soak import FACTOR
 from dra_testing.sample_drivers import unreliable_driver
-
-if TYPE_CHECKING:
-    pass
 
 pytestmark = [pytest.mark.any_cluster, pytest.mark.soak, pytest.mark.slow]
 

@@ -13,7 +13,6 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import grpc
 import pytest
@@ -24,9 +23,6 @@ from dra_testing.driver.prepared_claims import Node
 from dra_testing.plugins.soak import FACTOR
 from dra_testing.programs.program import Program
 from testcluster.polling import wait_for
-
-if TYPE_CHECKING:
-    pass
 
 pytestmark = pytest.mark.soak
 

@@ -7,7 +7,7 @@ import contextlib
 import json
 import shutil
 import signal
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
@@ -20,9 +20,6 @@ from dra_testing.driver.slice_watcher import driver_kubeconfig, make_node
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 from testcluster.repository import TEST_DATA
-
-if TYPE_CHECKING:
-    pass
 
 pytestmark = pytest.mark.any_cluster
 
