@@ -14,7 +14,7 @@ from dra_driver.publishing.slice_store import Scope
 from dra_service.kube.watch import WatchEvent
 from dra_testing.api.pieces import json_lines
 from dra_testing.api.recording_client import RecordingClient
-from dra_testing.driver.publisher_in_memory import DRIVER, NODE, PublisherHarness, pool
+from dra_testing.driver.publisher_in_memory import DRIVER, NODE, PublisherInMemory, pool
 
 
 @pytest.mark.parametrize("status", [401, 403, 410, 429, 503])
@@ -44,7 +44,7 @@ def test_a_failed_watch_lists_again_and_continues_from_that_list(monkeypatch, st
 
 @pytest.mark.parametrize("request_", ["minor_version", "owner", "create"])
 def test_the_publisher_retries_by_itself_until_the_server_is_back(monkeypatch, request_):
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     with monkeypatch.context() as outage:
         outage.setattr(harness.api, request_, Mock(side_effect=ApiUnavailable("no answer")))
         harness.now += harness.publish(pool("a", "old"))

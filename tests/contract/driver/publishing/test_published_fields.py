@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from dra_core.wire import dropped_fields
-from dra_testing.driver.publisher_process import FEATURE, PublishingHarness, devices, numbered
+from dra_testing.driver.publisher_process import FEATURE, PublisherProcess, devices, numbered
 from dra_testing.plugins.suites import on_version
 from dra_testing.programs.program import Program
 from testcluster import start
@@ -160,25 +160,25 @@ def param(server: tuple[str, Cluster]) -> str:
 @pytest.fixture
 def harness(
     server: tuple[str, Cluster], short_path: Path, start_driver: Callable[..., Program]
-) -> Iterator[PublishingHarness]:
-    made = PublishingHarness(server[1], short_path, start_driver)
+) -> Iterator[PublisherProcess]:
+    made = PublisherProcess(server[1], short_path, start_driver)
     yield made
     made.close()
 
 
-def sent_devices(harness: PublishingHarness, withheld: set[str]) -> dict[str, JSON]:
+def sent_devices(harness: PublisherProcess, withheld: set[str]) -> dict[str, JSON]:
     pools = [EVERYTHING, SELECTED, ALL, each(harness.node), MAPPED]
     return {d["name"]: d for p in pools for d in p["devices"] if d["name"] not in withheld}
 
 
-def reported(harness: PublishingHarness) -> str:
+def reported(harness: PublisherProcess) -> str:
     """All messages of the driver about unavailable fields."""
     found = [r["fields"] for r in harness.driver.events("feature unavailable")]
     found += [f for r in harness.driver.events("fields dropped by API server") for f in r["fields"]]
     return "; ".join(found)
 
 
-def test_every_field_is_kept_or_reported(harness: PublishingHarness, param: str) -> None:
+def test_every_field_is_kept_or_reported(harness: PublisherProcess, param: str) -> None:
     harness.declare_feature()
     fallbacks = dict.fromkeys(
         [
@@ -240,7 +240,7 @@ def test_every_field_is_kept_or_reported(harness: PublishingHarness, param: str)
 
 
 def test_node_allocatable_resources_have_the_field_of_the_version(
-    harness: PublishingHarness, param: str
+    harness: PublisherProcess, param: str
 ) -> None:
     harness.declare_feature()
     keep = {"DRAConsumableCapacity": "publish without"}
@@ -275,7 +275,7 @@ def test_a_node_that_does_not_declare_the_feature(
     control_plane: Cluster, short_path: Path, start_driver: Callable[..., Program]
 ) -> None:
     """1.37 forbids the whole slice then; the devices are published without the mapping."""
-    harness = PublishingHarness(control_plane, short_path, start_driver)
+    harness = PublisherProcess(control_plane, short_path, start_driver)
     try:
         harness.start(MAPPED, rescan=0.5)
         wait_for("the device is published", lambda: "numa-0" in harness.published())
@@ -299,7 +299,7 @@ def test_a_node_that_does_not_declare_the_feature(
         harness.close()
 
 
-def test_a_change_raises_the_generation_of_a_pool_of_one_slice(harness: PublishingHarness) -> None:
+def test_a_change_raises_the_generation_of_a_pool_of_one_slice(harness: PublisherProcess) -> None:
     harness.start(devices("d", attributes={"serial": {"int": 1}}))
     harness.wait_for("d")
     (before,) = harness.slices()
@@ -322,6 +322,6 @@ def test_devices_with_long_selectors_fit_into_etcd(
 ) -> None:
     nodes = {"key": "name", "operator": "In", "values": [f"{n:063}" for n in range(250)]}
     selector = {"nodeSelectorTerms": [{"matchExpressions": [nodes]}]}
-    with closing(PublishingHarness(control_plane, short_path, start_driver)) as harness:
+    with closing(PublisherProcess(control_plane, short_path, start_driver)) as harness:
         harness.start({"nodes": "each", "devices": numbered(128, nodeSelector=selector)})
         wait_for("all are published", lambda: len(harness.published()) == 128, 60, interval=0.5)

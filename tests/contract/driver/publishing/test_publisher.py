@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dra_testing.driver.publisher_process import SLICES, PublishingHarness, names, numbered
+from dra_testing.driver.publisher_process import SLICES, PublisherProcess, names, numbered
 from dra_testing.plugins.suites import on_version
 from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
@@ -16,12 +16,12 @@ from testcluster.polling import wait_for
 pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster]
 
 
-def start(harness: PublishingHarness, count: int) -> None:
+def start(harness: PublisherProcess, count: int) -> None:
     harness.start(numbered(count))
     harness.wait_for(*names(count))
 
 
-def change(harness: PublishingHarness, count: int) -> None:
+def change(harness: PublisherProcess, count: int) -> None:
     harness.change_pools(numbered(count))
     harness.wait_for(*names(count))
 
@@ -35,8 +35,8 @@ def server(control_plane: Cluster) -> Cluster:
 @pytest.fixture
 def harness(
     server: Cluster, short_path: Path, start_driver: Callable[..., Program]
-) -> Iterator[PublishingHarness]:
-    made = PublishingHarness(server, short_path, start_driver)
+) -> Iterator[PublisherProcess]:
+    made = PublisherProcess(server, short_path, start_driver)
     yield made
     made.close()
 
@@ -50,7 +50,7 @@ class TestOnEveryVersion:
         return found
 
     @pytest.mark.slow(keep=1)
-    def test_a_pool_grows_without_a_wrong_state(self, harness: PublishingHarness) -> None:
+    def test_a_pool_grows_without_a_wrong_state(self, harness: PublisherProcess) -> None:
         start(harness, 300)
         slices = harness.slices()
         assert [len(s["spec"]["devices"]) for s in slices] == [128, 128, 44]
@@ -81,7 +81,7 @@ class TestOnEveryVersion:
 
     @pytest.mark.slow(keep=1)
     def test_profile_gpu_publishes_its_devices(
-        self, harness: PublishingHarness, start_driver: Callable[..., Program]
+        self, harness: PublisherProcess, start_driver: Callable[..., Program]
     ) -> None:
         start_driver(
             "--option=count=1",
@@ -114,7 +114,7 @@ class TestOnEveryVersion:
         }
 
 
-def test_only_one_of_two_instances_publishes(harness: PublishingHarness) -> None:
+def test_only_one_of_two_instances_publishes(harness: PublisherProcess) -> None:
     """During a rolling update the new instance publishes after the old one has stopped."""
     start(harness, 2)
     old = harness.driver
@@ -129,14 +129,14 @@ def test_only_one_of_two_instances_publishes(harness: PublishingHarness) -> None
     assert len(harness.watcher.moments) == at + 1, "one update"
 
 
-def test_an_empty_pool_has_one_slice(harness: PublishingHarness) -> None:
+def test_an_empty_pool_has_one_slice(harness: PublisherProcess) -> None:
     start(harness, 0)
     assert len(harness.slices()) == 1
 
 
 @pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("end", ["stop", "kill"])
-def test_a_restart_writes_nothing(harness: PublishingHarness, end: str) -> None:
+def test_a_restart_writes_nothing(harness: PublisherProcess, end: str) -> None:
     start(harness, 300)
     before = harness.watcher.now
     getattr(harness.driver, end)()
@@ -155,7 +155,7 @@ def test_a_restart_writes_nothing(harness: PublishingHarness, end: str) -> None:
     "which", [slice(0, 1), slice(1, 2), slice(0, 3)], ids=["first", "middle", "all"]
 )
 def test_deleted_slices_are_restored_within_5_seconds(
-    harness: PublishingHarness, which: slice
+    harness: PublisherProcess, which: slice
 ) -> None:
     start(harness, 300)
     at = len(harness.watcher.moments)
@@ -166,7 +166,7 @@ def test_deleted_slices_are_restored_within_5_seconds(
     assert harness.watcher.now.generation == 1
 
 
-def test_a_changed_slice_is_restored(harness: PublishingHarness) -> None:
+def test_a_changed_slice_is_restored(harness: PublisherProcess) -> None:
     harness.start(numbered(2, attributes={"model": {"string": "A"}}))
     harness.wait_for(*names(2))
     path = f"{SLICES}/{harness.slices()[0]['metadata']['name']}"
@@ -184,7 +184,7 @@ def test_a_changed_slice_is_restored(harness: PublishingHarness) -> None:
     assert "taints" not in device
 
 
-def test_slices_of_other_publishers_are_not_changed(harness: PublishingHarness) -> None:
+def test_slices_of_other_publishers_are_not_changed(harness: PublisherProcess) -> None:
     """Slices of another node, and of another driver on the same node."""
     others = {
         "other-node": {"driver": "pools.example.com", "nodeName": "elsewhere"},

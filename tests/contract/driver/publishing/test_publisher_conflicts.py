@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from dra_testing.driver.cluster_publisher import ClusterPublisherHarness, install
-from dra_testing.driver.publisher_process import PublishingHarness, devices, numbered
+from dra_testing.driver.publisher_process import PublisherProcess, devices, numbered
 from dra_testing.programs.program import Program
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
@@ -26,23 +26,23 @@ Start = Callable[..., Program]
 @pytest.fixture
 def harnesses(
     control_plane: Cluster, short_path: Path, start_driver: Start
-) -> Iterator[tuple[PublishingHarness, PublishingHarness]]:
+) -> Iterator[tuple[PublisherProcess, PublisherProcess]]:
     """Two machines."""
     made = []
     for name in ("1", "2"):
         (short_path / name).mkdir()
-        made.append(PublishingHarness(control_plane, short_path / name, start_driver))
+        made.append(PublisherProcess(control_plane, short_path / name, start_driver))
     yield made[0], made[1]
     for harness in made:
         harness.close()
 
 
-def reasons(harness: PublishingHarness) -> set[str]:
+def reasons(harness: PublisherProcess) -> set[str]:
     return {event["reason"] for event in harness.events()}
 
 
 def test_of_two_nodes_with_one_pool_name_one_publishes(
-    harnesses: tuple[PublishingHarness, PublishingHarness],
+    harnesses: tuple[PublisherProcess, PublisherProcess],
 ) -> None:
     first, second = harnesses
     shared = {"name": f"gpus-{first.node}", "devices": numbered(2)}
@@ -66,7 +66,7 @@ def test_of_two_nodes_with_one_pool_name_one_publishes(
 
 
 def test_of_two_nodes_that_start_with_one_pool_name_one_publishes(
-    harnesses: tuple[PublishingHarness, PublishingHarness],
+    harnesses: tuple[PublisherProcess, PublisherProcess],
 ) -> None:
     """Each reads the names in use before the other has published."""
     shared = {"name": f"gpus-{harnesses[0].node}", "devices": numbered(2)}
@@ -84,7 +84,7 @@ def test_of_two_nodes_that_start_with_one_pool_name_one_publishes(
 
 
 def test_a_node_gives_up_the_name_of_another_node_that_starts_later(
-    harnesses: tuple[PublishingHarness, PublishingHarness],
+    harnesses: tuple[PublisherProcess, PublisherProcess],
 ) -> None:
     """The other node does not look for conflicts, because its pool has its own name."""
     first, second = harnesses
@@ -104,7 +104,7 @@ def test_a_node_gives_up_the_name_of_another_node_that_starts_later(
 
 
 def test_two_machines_with_one_node_name_do_not_overwrite_each_other(
-    harnesses: tuple[PublishingHarness, PublishingHarness], monkeypatch: pytest.MonkeyPatch
+    harnesses: tuple[PublisherProcess, PublisherProcess], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first, second = harnesses
     monkeypatch.setattr(second, "node", first.node)
@@ -131,7 +131,7 @@ def test_two_machines_with_one_node_name_do_not_overwrite_each_other(
 
 
 def test_a_machine_without_pools_does_not_delete_the_slices_of_another_one(
-    harnesses: tuple[PublishingHarness, PublishingHarness], monkeypatch: pytest.MonkeyPatch
+    harnesses: tuple[PublisherProcess, PublisherProcess], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first, second = harnesses
     monkeypatch.setattr(second, "node", first.node)
@@ -149,7 +149,7 @@ def test_a_machine_without_pools_does_not_delete_the_slices_of_another_one(
 
 
 def test_a_machine_that_replaces_another_one_publishes(
-    harnesses: tuple[PublishingHarness, PublishingHarness], monkeypatch: pytest.MonkeyPatch
+    harnesses: tuple[PublisherProcess, PublisherProcess], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first, second = harnesses
     monkeypatch.setattr(second, "node", first.node)

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from dra_testing.api.fault_proxy import Call, Rule
-from dra_testing.driver.publisher_process import PublishingHarness, devices, names, numbered
+from dra_testing.driver.publisher_process import PublisherProcess, devices, names, numbered
 from dra_testing.plugins.soak import FACTOR
 from dra_testing.programs.metric_values import scraped
 from dra_testing.programs.program import Program
@@ -33,7 +33,7 @@ def a_write(call: Call) -> bool:
     return call.write and call.about_slices
 
 
-def test_changes_during_an_interrupted_watch_are_reverted(harness: PublishingHarness) -> None:
+def test_changes_during_an_interrupted_watch_are_reverted(harness: PublisherProcess) -> None:
     harness.start(numbered(200))
     harness.wait_for(*names(200))
     harness.wait_until_published()
@@ -58,7 +58,7 @@ def test_changes_during_an_interrupted_watch_are_reverted(harness: PublishingHar
     ],
 )
 def test_failed_writes_are_repeated_without_a_wrong_state(
-    harness: PublishingHarness, fault: dict[str, object]
+    harness: PublisherProcess, fault: dict[str, object]
 ) -> None:
     harness.proxy.add(a_write, **fault)
     harness.start(numbered(200))
@@ -68,7 +68,7 @@ def test_failed_writes_are_repeated_without_a_wrong_state(
     harness.wait_until_published()
 
 
-def test_retry_after_is_respected(harness: PublishingHarness) -> None:
+def test_retry_after_is_respected(harness: PublisherProcess) -> None:
     harness.proxy.add(a_write, status=429, times=1, headers={"Retry-After": "4"})
     harness.start(numbered(1))
     waited = harness.driver.wait_for("failed to publish")["retry_seconds"]
@@ -77,7 +77,7 @@ def test_retry_after_is_respected(harness: PublishingHarness) -> None:
 
 
 def test_an_expired_watch_starts_with_a_list(
-    harness: PublishingHarness,
+    harness: PublisherProcess,
 ) -> None:
     harness.start(numbered(1))
     harness.wait_for("d-0")
@@ -88,7 +88,7 @@ def test_an_expired_watch_starts_with_a_list(
     assert harness.driver.events("thread failed") == []
 
 
-def test_dropped_fields_are_reported_once_and_devices_withheld(harness: PublishingHarness) -> None:
+def test_dropped_fields_are_reported_once_and_devices_withheld(harness: PublisherProcess) -> None:
     """Without these fields the devices would have a different meaning."""
     harness.proxy.add(lambda _: True, strip=("allowMultipleAllocations", "consumesCounters"))
     counters = {"slots": {"value": "4"}}
@@ -126,7 +126,7 @@ def test_dropped_fields_are_reported_once_and_devices_withheld(harness: Publishi
     assert {e["reason"] for e in harness.events()} == {"FeatureUnavailable"}
 
 
-def test_a_fallback_publishes_devices_without_the_field(harness: PublishingHarness) -> None:
+def test_a_fallback_publishes_devices_without_the_field(harness: PublisherProcess) -> None:
     harness.proxy.add(lambda _: True, strip=("taints",))
     taints = [{"key": "pools.example.com/hot", "effect": "NoSchedule"}]
     pool = {
@@ -142,7 +142,7 @@ def test_a_fallback_publishes_devices_without_the_field(harness: PublishingHarne
 class Killed:
     """Kills the driver at the ``number``-th request after a change of the pool."""
 
-    def __init__(self, harness: PublishingHarness, when: str, number: int) -> None:
+    def __init__(self, harness: PublisherProcess, when: str, number: int) -> None:
         self.harness = harness
         self.when = when
         self.nth = len(harness.proxy.calls) + number
@@ -176,7 +176,7 @@ class Killed:
 @pytest.mark.soak
 @pytest.mark.parametrize("when", ["before", "after"])
 def test_a_driver_that_is_killed_at_any_request_leaves_no_wrong_pool(
-    harness: PublishingHarness, when: str
+    harness: PublisherProcess, when: str
 ) -> None:
     """The driver is killed before the server gets a request, or before its answer."""
     contents = {names(300): numbered(300)}
@@ -241,7 +241,7 @@ class RandomPool:
         ]
 
 
-def kill_at_a_write(harness: PublishingHarness, number: int) -> Rule:
+def kill_at_a_write(harness: PublisherProcess, number: int) -> Rule:
     """Kill the driver when the server gets the ``number``-th write from now."""
     seen = itertools.count(1)
 
@@ -253,7 +253,7 @@ def kill_at_a_write(harness: PublishingHarness, number: int) -> Rule:
 
 
 @pytest.mark.soak
-def test_random_changes_leave_no_wrong_pool(harness: PublishingHarness) -> None:
+def test_random_changes_leave_no_wrong_pool(harness: PublisherProcess) -> None:
     """Pools of up to 1,000 devices, with taints; faults and crashes on the way."""
     seed = int(os.environ.get("DRAGOMAN_CHANGES_SEED") or os.environ["DRAGOMAN_SEED"])
     rng = random.Random(seed)
@@ -311,7 +311,7 @@ def test_random_changes_leave_no_wrong_pool(harness: PublishingHarness) -> None:
     assert longest <= 1.0 * slowdown(), "seconds, for up to 4 slices without faults"
 
 
-def test_strict_generations(harness: PublishingHarness) -> None:
+def test_strict_generations(harness: PublisherProcess) -> None:
     """Each change writes all slices with a new generation."""
     harness.set_pools(numbered(200))
     harness.run("--generations=strict")
@@ -324,7 +324,7 @@ def test_strict_generations(harness: PublishingHarness) -> None:
     assert [s["spec"]["pool"]["generation"] for s in harness.slices()] == [2, 2]
 
 
-def test_an_empty_pool_is_not_a_failed_discovery(harness: PublishingHarness) -> None:
+def test_an_empty_pool_is_not_a_failed_discovery(harness: PublisherProcess) -> None:
     harness.fail_discovery("the module is not loaded")
     harness.proxy.add(lambda c: c.write and c.path.endswith("/events"), times=2, status=503)
     harness.run(rescan=0.3)
@@ -349,11 +349,11 @@ def test_an_empty_pool_is_not_a_failed_discovery(harness: PublishingHarness) -> 
 
 
 def test_shared_pools_and_pools_of_nodes_are_independent(
-    harness: PublishingHarness, short_path: Path, start_driver: Callable[..., Program]
+    harness: PublisherProcess, short_path: Path, start_driver: Callable[..., Program]
 ) -> None:
     """One of two nodes also publishes a pool for all nodes."""
     (short_path / "other").mkdir()
-    other = PublishingHarness(harness.cluster, short_path / "other", start_driver)
+    other = PublisherProcess(harness.cluster, short_path / "other", start_driver)
     try:
         other.start({"devices": devices("o")})
         other.wait_for("o")
@@ -381,7 +381,7 @@ def test_shared_pools_and_pools_of_nodes_are_independent(
         other.close()
 
 
-def test_taint_times_are_kept(harness: PublishingHarness) -> None:
+def test_taint_times_are_kept(harness: PublisherProcess) -> None:
     def tainted(**attributes: int) -> list[dict[str, object]]:
         taints = [
             {"key": "pools.example.com/a", "effect": "NoExecute"},
@@ -406,7 +406,7 @@ def test_taint_times_are_kept(harness: PublishingHarness) -> None:
     assert len(harness.proxy.writes()) == 3
 
 
-def test_the_first_taint_splits_a_slice_of_100_devices(harness: PublishingHarness) -> None:
+def test_the_first_taint_splits_a_slice_of_100_devices(harness: PublisherProcess) -> None:
     harness.start(numbered(100))
     harness.wait_for(*names(100))
     assert len(harness.slices()) == 1
@@ -422,7 +422,7 @@ def test_the_first_taint_splits_a_slice_of_100_devices(harness: PublishingHarnes
 
 
 def test_a_list_attribute_that_the_server_drops_is_left_out(
-    harness: PublishingHarness,
+    harness: PublisherProcess,
 ) -> None:
     """Validation assumes that all features are available."""
     # An attribute without its list has no value, which is an error.
@@ -442,7 +442,7 @@ def test_a_list_attribute_that_the_server_drops_is_left_out(
     assert told["feature"] == "DRAListTypeAttributes"
 
 
-def test_withdrawing_happens_before_deregistration(harness: PublishingHarness) -> None:
+def test_withdrawing_happens_before_deregistration(harness: PublisherProcess) -> None:
     harness.set_pools(numbered(3))
     harness.run("--on-stop=withdraw")
     harness.wait_for(*names(3))
@@ -455,7 +455,7 @@ def test_withdrawing_happens_before_deregistration(harness: PublishingHarness) -
     assert not registration.exists()
 
 
-def test_a_stop_keeps_the_slices(harness: PublishingHarness) -> None:
+def test_a_stop_keeps_the_slices(harness: PublisherProcess) -> None:
     harness.start(numbered(3))
     harness.wait_for(*names(3))
     assert harness.driver.stop() == 0

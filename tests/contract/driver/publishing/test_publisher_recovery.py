@@ -6,14 +6,14 @@ import signal
 
 import pytest
 
-from dra_testing.driver.publisher_process import SLICES, PublishingHarness, devices, numbered
+from dra_testing.driver.publisher_process import SLICES, PublisherProcess, devices, numbered
 from dra_testing.driver.slice_watcher import make_node
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane
 
 
-def test_a_discovery_that_hangs_does_not_delay_a_repair(harness: PublishingHarness) -> None:
+def test_a_discovery_that_hangs_does_not_delay_a_repair(harness: PublisherProcess) -> None:
     harness.start(numbered(2))
     harness.wait_for("d-0", "d-1")
     harness.write({"hang": True})
@@ -30,14 +30,14 @@ def test_a_discovery_that_hangs_does_not_delay_a_repair(harness: PublishingHarne
     "others", [[], [{"name": "broken", "devices": None}]], ids=["alone", "broken"]
 )
 def test_a_pool_from_a_generator_is_published_whatever_other_pools_contain(
-    harness: PublishingHarness, others: list[object]
+    harness: PublisherProcess, others: list[object]
 ) -> None:
     harness.write({"pools": [*others, {"devices": devices("a")}], "lazy": True})
     harness.run()
     harness.wait_for("a")
 
 
-def test_invalid_devices_are_left_out_and_logged_once(harness: PublishingHarness) -> None:
+def test_invalid_devices_are_left_out_and_logged_once(harness: PublisherProcess) -> None:
     harness.start({"devices": devices("valid"), "invalid": True})
     harness.wait_for("valid")
     harness.change_pools({"devices": devices("valid"), "invalid": True})
@@ -48,7 +48,7 @@ def test_invalid_devices_are_left_out_and_logged_once(harness: PublishingHarness
     assert len(rejected) == len({record["subject"] for record in rejected}) == 7
 
 
-def test_slices_belong_to_a_node_that_was_recreated(harness: PublishingHarness) -> None:
+def test_slices_belong_to_a_node_that_was_recreated(harness: PublisherProcess) -> None:
     """The garbage collector deletes the slices of the old Node."""
     harness.start(devices("a"))
     harness.wait_for("a")
@@ -65,7 +65,7 @@ def test_slices_belong_to_a_node_that_was_recreated(harness: PublishingHarness) 
     harness.wait_for("a")
 
 
-def test_a_pool_that_is_invalid_after_a_restart_stays_unchanged(harness: PublishingHarness) -> None:
+def test_a_pool_that_is_invalid_after_a_restart_stays_unchanged(harness: PublisherProcess) -> None:
     harness.start(devices("a", "b"))
     harness.wait_for("a", "b")
     before = [item["metadata"]["uid"] for item in harness.slices()]
@@ -85,7 +85,7 @@ def test_a_pool_that_is_invalid_after_a_restart_stays_unchanged(harness: Publish
     assert before[0] in [item["metadata"]["uid"] for item in harness.slices()]
 
 
-def test_metadata_of_other_clients_is_kept(harness: PublishingHarness) -> None:
+def test_metadata_of_other_clients_is_kept(harness: PublisherProcess) -> None:
     harness.start(devices("a"))
     harness.wait_for("a")
     path = f"{SLICES}/{harness.slices()[0]['metadata']['name']}"
@@ -97,7 +97,7 @@ def test_metadata_of_other_clients_is_kept(harness: PublishingHarness) -> None:
     assert all(metadata.get(key, {}).items() >= kept[key].items() for key in kept)
 
 
-def test_a_slice_that_lost_its_owner_gets_it_back(harness: PublishingHarness) -> None:
+def test_a_slice_that_lost_its_owner_gets_it_back(harness: PublisherProcess) -> None:
     """``--cascade=orphan`` removes the owner, so that the slice would stay after its Node."""
     harness.start(devices("a"))
     harness.wait_for("a")
@@ -113,7 +113,7 @@ def test_a_slice_that_lost_its_owner_gets_it_back(harness: PublishingHarness) ->
 
 
 def test_a_slice_whose_deletion_is_delayed_by_a_finalizer_is_replaced(
-    harness: PublishingHarness,
+    harness: PublisherProcess,
 ) -> None:
     """Until then its name cannot be used."""
     harness.start(devices("a"))

@@ -14,7 +14,7 @@ import pytest
 
 from dra_testing.driver.kubelet import Claim, Kubelet
 from dra_testing.driver.node_folders import AllocatedDevice, Claims
-from dra_testing.driver.publisher_process import DRIVER, PublishingHarness, devices, numbered
+from dra_testing.driver.publisher_process import DRIVER, PublisherProcess, devices, numbered
 from dra_testing.objects import builders
 from testcluster.polling import wait_for
 
@@ -24,7 +24,7 @@ JSON = dict[str, Any]
 
 
 @pytest.fixture
-def claims(harness: PublishingHarness) -> Iterator[Claims]:
+def claims(harness: PublisherProcess) -> Iterator[Claims]:
     made = Claims(harness.cluster, harness.node)
     yield made
     made.delete_all()
@@ -35,13 +35,13 @@ def allocate(claims: Claims, device: str, pool: str = "") -> Claim:
     return claims.make([AllocatedDevice(device, DRIVER, pool=pool)])
 
 
-def kubelet(harness: PublishingHarness) -> Kubelet:
+def kubelet(harness: PublisherProcess) -> Kubelet:
     root = harness.folder / "k"
     registration = root / "plugins_registry" / f"{DRIVER}-reg.sock"
     return Kubelet(root / "plugins" / DRIVER / "dra.sock", registration)
 
 
-def tainted(harness: PublishingHarness) -> set[str]:
+def tainted(harness: PublisherProcess) -> set[str]:
     """Names of the removed devices that are published."""
     key = f"{DRIVER}/removed"
     published = harness.published().items()
@@ -49,7 +49,7 @@ def tainted(harness: PublishingHarness) -> set[str]:
 
 
 def test_a_removed_device_stays_until_its_claim_is_deleted(
-    harness: PublishingHarness, claims: Claims
+    harness: PublisherProcess, claims: Claims
 ) -> None:
     """Without a rescan, and with a list of claims that takes time, as in a large cluster."""
     harness.proxy.add(lambda call: "/resourceclaims" in call.path, seconds=0.05)
@@ -67,7 +67,7 @@ def test_a_removed_device_stays_until_its_claim_is_deleted(
 
 
 def test_a_removed_device_stays_until_its_deleted_claim_is_unprepared(
-    harness: PublishingHarness, claims: Claims
+    harness: PublisherProcess, claims: Claims
 ) -> None:
     """Containers can still use the device; the driver knows that from its record of the claim."""
     harness.start(numbered(3), rescan=0.2)
@@ -88,7 +88,7 @@ def test_a_removed_device_stays_until_its_deleted_claim_is_unprepared(
 
 
 def test_a_removed_pool_stays_with_its_devices_in_use(
-    harness: PublishingHarness, claims: Claims
+    harness: PublisherProcess, claims: Claims
 ) -> None:
     harness.start(
         {"devices": devices("x")}, {"name": "b", "devices": devices("x", "y")}, rescan=0.2
@@ -105,7 +105,7 @@ def test_a_removed_pool_stays_with_its_devices_in_use(
 
 @pytest.mark.parametrize("running", [True, False], ids=["running", "stopped"])
 def test_deleted_slices_are_restored_with_removed_devices_in_use(
-    harness: PublishingHarness, claims: Claims, running: bool
+    harness: PublisherProcess, claims: Claims, running: bool
 ) -> None:
     """The kubelet deletes them 30 seconds after a driver has stopped."""
     harness.start(numbered(3), rescan=0.2)
@@ -127,7 +127,7 @@ def test_deleted_slices_are_restored_with_removed_devices_in_use(
 
 @pytest.mark.parametrize("running", [True, False], ids=["running", "killed"])
 def test_a_device_in_use_is_restored_if_its_slice_is_deleted_before_the_next_rescan(
-    harness: PublishingHarness, claims: Claims, running: bool
+    harness: PublisherProcess, claims: Claims, running: bool
 ) -> None:
     harness.start(numbered(3))
     harness.wait_until_published()
@@ -149,7 +149,7 @@ def test_a_device_in_use_is_restored_if_its_slice_is_deleted_before_the_next_res
 
 
 def test_a_removed_device_with_the_maximum_number_of_taints_stays(
-    harness: PublishingHarness, claims: Claims
+    harness: PublisherProcess, claims: Claims
 ) -> None:
     taints = [{"key": f"example.com/t{number}", "effect": "None"} for number in range(15)]
     evicting = {"key": "example.com/broken", "effect": "NoExecute"}
@@ -162,7 +162,7 @@ def test_a_removed_device_with_the_maximum_number_of_taints_stays(
     assert evicting["key"] in [taint["key"] for taint in harness.published()["x"]["taints"]]
 
 
-def test_a_failed_write_loses_no_device_in_use(harness: PublishingHarness, claims: Claims) -> None:
+def test_a_failed_write_loses_no_device_in_use(harness: PublisherProcess, claims: Claims) -> None:
     """After the first of three slices is written, writes fail for a while."""
     harness.start(numbered(300), rescan=0.2)
     harness.wait_for(*(f"d-{n}" for n in range(300)))
@@ -179,7 +179,7 @@ def test_a_failed_write_loses_no_device_in_use(harness: PublishingHarness, claim
 
 
 def test_a_device_that_is_removed_while_it_is_prepared_stays(
-    harness: PublishingHarness, claims: Claims
+    harness: PublisherProcess, claims: Claims
 ) -> None:
     harness.start(numbered(2), rescan=0.2)
     harness.wait_for("d-0", "d-1")
@@ -198,7 +198,7 @@ def test_a_device_that_is_removed_while_it_is_prepared_stays(
 
 
 def test_a_device_in_use_keeps_its_last_valid_attributes(
-    harness: PublishingHarness, claims: Claims
+    harness: PublisherProcess, claims: Claims
 ) -> None:
     old = {"model": {"string": "a"}}
     harness.start([*devices("x", attributes=old), *devices("y")], rescan=0.2)
@@ -216,7 +216,7 @@ BROKEN = {"key": "example.com/broken", "effect": "NoExecute"}
 TOO_LONG = {"model": {"string": "a" * 65}}
 
 
-def taints_of(harness: PublishingHarness, name: str) -> set[str]:
+def taints_of(harness: PublisherProcess, name: str) -> set[str]:
     found = harness.published().get(name, {}).get("taints", ())
     return {f"{t['key']}={t.get('value', '')}:{t['effect']}" for t in found}
 
@@ -225,7 +225,7 @@ def taints_of(harness: PublishingHarness, name: str) -> set[str]:
 @pytest.mark.any_cluster
 @pytest.mark.parametrize("lifted", [True, False], ids=["lifted", "holds"])
 def test_a_restored_device_has_the_taints_that_it_had_last(
-    harness: PublishingHarness, claims: Claims, lifted: bool
+    harness: PublisherProcess, claims: Claims, lifted: bool
 ) -> None:
     before, after = ([BROKEN], []) if lifted else ([], [BROKEN])
     harness.start([*devices("x", taints=before), *devices("y")], rescan=0.2)
@@ -246,7 +246,7 @@ def test_a_restored_device_has_the_taints_that_it_had_last(
 
 @pytest.mark.any_cluster
 def test_a_taint_with_an_invalid_value_has_its_effect(
-    harness: PublishingHarness, claims: Claims
+    harness: PublisherProcess, claims: Claims
 ) -> None:
     harness.start(devices("x", "y"), rescan=0.2)
     harness.wait_for("x", "y")
@@ -260,7 +260,7 @@ def test_a_taint_with_an_invalid_value_has_its_effect(
 
 @pytest.mark.any_cluster
 def test_the_taints_of_an_invalid_device_in_use_follow_the_driver(
-    harness: PublishingHarness, claims: Claims
+    harness: PublisherProcess, claims: Claims
 ) -> None:
     removed = f"{DRIVER}/removed=:NoSchedule"
     harness.start(devices("x"), rescan=0.2)
@@ -274,7 +274,7 @@ def test_the_taints_of_an_invalid_device_in_use_follow_the_driver(
 
 
 def test_without_taints_a_removed_device_in_use_stays(
-    harness: PublishingHarness, claims: Claims
+    harness: PublisherProcess, claims: Claims
 ) -> None:
     harness.proxy.add(lambda _: True, strip=("taints",))
     harness.start(numbered(3), rescan=0.2)
@@ -289,7 +289,7 @@ def test_without_taints_a_removed_device_in_use_stays(
 
 
 def test_the_scheduler_counts_what_a_removed_device_consumes(
-    harness: PublishingHarness, claims: Claims
+    harness: PublisherProcess, claims: Claims
 ) -> None:
     """Of a counter of 4, a removed device uses 2."""
     cluster = harness.cluster

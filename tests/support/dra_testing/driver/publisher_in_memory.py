@@ -153,7 +153,7 @@ class MemorySlices(SliceClient):
         return answer
 
 
-class PublisherHarness:
+class PublisherInMemory:
     """A publisher on ``node``, or for None without a node; ``start`` restarts the publisher."""
 
     def __init__(self, record: PublishedFile | None = None, node: NodeName | None = NODE) -> None:

@@ -61,7 +61,7 @@ def write(file: Path, content: JSON) -> None:
     temporary.replace(file)
 
 
-class PublishingHarness:
+class PublisherProcess:
     def __init__(self, cluster: Cluster, folder: Path, start: Callable[..., Program]) -> None:
         self.cluster = cluster
         self.node = f"publisher-{next(_numbers)}"

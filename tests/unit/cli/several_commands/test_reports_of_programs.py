@@ -29,7 +29,7 @@ from dra_operator.attaching.api_clients import TaintRuleClient
 from dra_operator.process.events import KubeEventRecorder
 from dra_service.kube.client import ApiClient
 from dra_testing.api import embedded_api
-from dra_testing.driver.publisher_in_memory import NODE, PublisherHarness, device, pool
+from dra_testing.driver.publisher_in_memory import NODE, PublisherInMemory, device, pool
 from dra_testing.objects.builders import claim_of, resource, resource_slice
 from dra_testing.operator import attaching_simulation
 from dra_testing.operator.attaching_simulation import FAILED, READY, T0
@@ -46,7 +46,7 @@ class Driver:
         self.api = api
         self.name = name
         self.device = DeviceId(f"{name}.test", NODE, "gpu")
-        self.harness = PublisherHarness()
+        self.harness = PublisherInMemory()
 
     def create(self, plural, item):
         return self.api.request("POST", path(plural), None, item)

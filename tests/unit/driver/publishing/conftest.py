@@ -2,9 +2,9 @@
 
 import pytest
 
-from dra_testing.driver.publisher_in_memory import PublisherHarness
+from dra_testing.driver.publisher_in_memory import PublisherInMemory
 
 
 @pytest.fixture
 def harness():
-    return PublisherHarness()
+    return PublisherInMemory()

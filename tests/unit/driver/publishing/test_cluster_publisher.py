@@ -26,7 +26,7 @@ from dra_driver.publishing.conflicts import MARK, NAMES_INTERVAL, PoolNames
 from dra_driver.publishing.publisher_lock import LeaseLock, NodeLock
 from dra_driver.publishing.rules.pool_validator import PoolValidator
 from dra_service.kube.leader_election import LeaderElection, LeaseClient, LeaseRecord
-from dra_testing.driver.publisher_in_memory import PublisherHarness
+from dra_testing.driver.publisher_in_memory import PublisherInMemory
 
 DRIVER = DriverName("ports.example.com")
 
@@ -92,11 +92,11 @@ def test_a_new_name_is_compared_immediately() -> None:
 
 
 @pytest.fixture
-def harness() -> PublisherHarness:
-    return PublisherHarness(node=None)
+def harness() -> PublisherInMemory:
+    return PublisherInMemory(node=None)
 
 
-def test_slices_without_a_node_have_neither_nodename_nor_owner(harness: PublisherHarness) -> None:
+def test_slices_without_a_node_have_neither_nodename_nor_owner(harness: PublisherInMemory) -> None:
     assert harness.publish(pool()) is None
     (item,) = harness.api.items.values()
     assert "ownerReferences" not in item["metadata"]
@@ -104,7 +104,7 @@ def test_slices_without_a_node_have_neither_nodename_nor_owner(harness: Publishe
     assert item["metadata"]["name"].startswith("00000-memory.example.com-")
 
 
-def test_a_pool_is_deleted_when_a_node_uses_its_name(harness: PublisherHarness) -> None:
+def test_a_pool_is_deleted_when_a_node_uses_its_name(harness: PublisherInMemory) -> None:
     assert harness.publish(pool("a", devices=200)) is None
     harness.api.pools_of_nodes = {"a": "slice 's' of node 'n1'"}
     assert harness.publish(pool("a", devices=200), pool("b")) is None
@@ -114,7 +114,7 @@ def test_a_pool_is_deleted_when_a_node_uses_its_name(harness: PublisherHarness) 
     assert note.startswith("PoolNameConflict: pool 'a' is not published")
 
 
-def test_an_instance_without_the_lock_writes_nothing(harness: PublisherHarness) -> None:
+def test_an_instance_without_the_lock_writes_nothing(harness: PublisherInMemory) -> None:
     harness.holds_lock = False
     assert harness.publish(pool()) is not None, "it checks the lock again"
     assert harness.publisher.standby
@@ -129,7 +129,7 @@ def test_an_instance_without_the_lock_writes_nothing(harness: PublisherHarness) 
 
 
 def test_an_instance_that_loses_the_lock_stops_between_two_writes(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     def lose_lock(_: Any) -> None:
         harness.holds_lock = not harness.api.writes
@@ -310,7 +310,7 @@ def test_a_released_lock_is_not_acquired_again(tmp_path: Path) -> None:
 
 
 def test_an_instance_that_loses_the_lock_before_it_marks_a_slice_stands_by(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     harness.publish(pool())
     (item,) = harness.api.items.values()

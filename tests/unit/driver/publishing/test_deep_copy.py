@@ -16,7 +16,7 @@ from dra_core.model.taints import DeviceTaint
 from dra_core.names import PoolName
 from dra_core.quantity import Quantity
 from dra_driver.publishing.discovery import Discovery, DiscoveryResult
-from dra_testing.driver.publisher_in_memory import PublisherHarness, device, pool
+from dra_testing.driver.publisher_in_memory import PublisherInMemory, device, pool
 from testcluster.polling import wait_for
 
 
@@ -68,7 +68,7 @@ def discovered(*pools: Pool) -> tuple[Pool, ...]:
     return Discovery(lambda: pools, lambda _: None, rescan=1.0).discover().pools
 
 
-def test_a_device_that_its_driver_changes_in_place_is_written(harness: PublisherHarness) -> None:
+def test_a_device_that_its_driver_changes_in_place_is_written(harness: PublisherInMemory) -> None:
     attributes: dict[str, Any] = {"health": "good"}
     counters = {"memory": Counter(Quantity.parse("1"))}
     sets = [CounterSet("c", counters)]
@@ -83,7 +83,7 @@ def test_a_device_that_its_driver_changes_in_place_is_written(harness: Publisher
 
 
 def test_lists_instead_of_tuples_are_not_written_again_after_a_restart(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     consumed = [CounterConsumption("c", {"m": Counter(Quantity.parse("1"))})]
     lists = Pool(
@@ -107,7 +107,7 @@ def test_unchanged_devices_are_the_same_objects() -> None:
     assert first == (one,)
 
 
-def test_an_empty_map_that_is_filled_in_place_is_written(harness: PublisherHarness) -> None:
+def test_an_empty_map_that_is_filled_in_place_is_written(harness: PublisherInMemory) -> None:
     attributes: dict[str, Any] = {}
     mine = pool("a", device("x", attributes=MappingProxyType(attributes)))
     discovery = Discovery(lambda: [mine], lambda _: None, rescan=1.0)
@@ -129,7 +129,7 @@ def invalid_pools() -> list[Callable[[], Pool]]:
 
 @pytest.mark.parametrize("invalid", invalid_pools(), ids=["generator", "fallbacks", "raw"])
 def test_a_pool_that_cannot_be_copied_does_not_block_others(
-    harness: PublisherHarness, invalid: Callable[[], Pool]
+    harness: PublisherInMemory, invalid: Callable[[], Pool]
 ) -> None:
     right = pool("a", device("x"))
     answers = [[right, pool("b")], [invalid(), pool("b", device("z"))]]
@@ -143,7 +143,7 @@ def test_a_pool_that_cannot_be_copied_does_not_block_others(
 
 
 def test_a_pool_that_was_invalid_is_copied_again_once_it_is_valid(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     attributes: dict[str, Any] = {"health": "good"}
     wrong: Any = None
@@ -157,7 +157,7 @@ def test_a_pool_that_was_invalid_is_copied_again_once_it_is_valid(
     assert harness.api.devices("a") == [{"name": "x", "attributes": {"health": {"string": "bad"}}}]
 
 
-def test_devices_of_a_fallback_can_change_in_place(harness: PublisherHarness) -> None:
+def test_devices_of_a_fallback_can_change_in_place(harness: PublisherInMemory) -> None:
     attributes: dict[str, Any] = {"health": "good"}
 
     def instead(given: Device) -> Device:

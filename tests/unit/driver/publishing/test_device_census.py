@@ -10,13 +10,13 @@ from dra_driver import api
 from dra_driver.publishing.discovery import DiscoveryResult
 from dra_driver.publishing.retention import PublishedFile
 from dra_driver.publishing.usage import CHECK_INTERVAL
-from dra_testing.driver.publisher_in_memory import DRIVER, NODE, PublisherHarness, pool
+from dra_testing.driver.publisher_in_memory import DRIVER, NODE, PublisherInMemory, pool
 from dra_testing.programs.metric_values import values
 
 
 @pytest.fixture
 def harness(tmp_path):
-    harness = PublisherHarness(PublishedFile(tmp_path / "published.json", DRIVER, NODE))
+    harness = PublisherInMemory(PublishedFile(tmp_path / "published.json", DRIVER, NODE))
     harness.publish(pool("a", "used", "idle"))
     harness.prepared = {"used"}
     return harness

@@ -2,7 +2,7 @@
 
 from dra_core.errors import ApiForbidden, ApiUnavailable
 from dra_driver.publishing.discovery import DiscoveryResult
-from dra_testing.driver.publisher_in_memory import PublisherHarness, pool
+from dra_testing.driver.publisher_in_memory import PublisherInMemory, pool
 from dra_testing.programs.metric_values import values
 
 
@@ -13,7 +13,7 @@ def failing(harness):
 
 
 def test_a_failed_discovery_counts_until_one_succeeds():
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     harness.handle(DiscoveryResult(error="no library"))
     harness.now += 86400
     harness.step()
@@ -23,7 +23,7 @@ def test_a_failed_discovery_counts_until_one_succeeds():
 
 
 def test_a_failed_write_counts_while_its_retry_waits():
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     harness.api.faults["a"] = [ApiUnavailable("busy", 20.0), None]
     harness.publish(pool("a", "x"))
     harness.step()
@@ -34,7 +34,7 @@ def test_a_failed_write_counts_while_its_retry_waits():
 
 
 def test_one_failing_pool_counts_until_the_driver_drops_it():
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     harness.api.faults["a"] = [ApiForbidden("no")]
     harness.publish(pool("a", "x"), pool("b", "y"))
     assert failing(harness) == {"publish"}
@@ -44,8 +44,8 @@ def test_one_failing_pool_counts_until_the_driver_drops_it():
 
 def test_a_driver_that_cannot_list_its_slices_fails_to_publish(monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(PublisherHarness, "relist", lambda _: None)
-        harness = PublisherHarness()
+        patch.setattr(PublisherInMemory, "relist", lambda _: None)
+        harness = PublisherInMemory()
     harness.step()
     assert failing(harness) == {"publish"}
     harness.relist()
@@ -54,7 +54,7 @@ def test_a_driver_that_cannot_list_its_slices_fails_to_publish(monkeypatch):
 
 
 def test_a_standby_fails_only_once_it_takes_over():
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     harness.api.faults["a"] = [ApiForbidden("no")]
     harness.publish(pool("a", "x"))
     harness.handle(DiscoveryResult(error="the hardware is locked"))

@@ -12,16 +12,16 @@ from dra_driver.process.event_recorder import BURST, INTERVAL
 from dra_driver.publishing.discovery import DiscoveryResult
 from dra_driver.publishing.server_features import RETRY_DROPPED
 from dra_service.kube.watch import WatchEvent
-from dra_testing.driver.publisher_in_memory import PublisherHarness, copied, device, pool
+from dra_testing.driver.publisher_in_memory import PublisherInMemory, copied, device, pool
 
 
-def fail_discovery(harness: PublisherHarness, why: str) -> None:
+def fail_discovery(harness: PublisherInMemory, why: str) -> None:
     harness.publisher.handle(DiscoveryResult(error=f"discovery failed: {why}"))
     harness.step()
 
 
 def test_a_failed_discovery_is_reported_once_even_before_anything_is_published(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     for _ in range(3):
         fail_discovery(harness, "no module")
@@ -35,7 +35,7 @@ def test_a_failed_discovery_is_reported_once_even_before_anything_is_published(
     assert harness.api.names("a") == ["x"]
 
 
-def test_thousands_of_devices_make_one_event(harness: PublisherHarness) -> None:
+def test_thousands_of_devices_make_one_event(harness: PublisherInMemory) -> None:
     invalid = [device(f"d-{n}", attributes={"a": 1.5}) for n in range(2000)]
     for _ in range(3):
         harness.publish(pool("a", *invalid))
@@ -43,7 +43,7 @@ def test_thousands_of_devices_make_one_event(harness: PublisherHarness) -> None:
     assert note.startswith("DevicesRejected: 2000 devices of pool 'a' cannot be published, e.g. 'd")
 
 
-def test_events_are_limited_if_their_text_changes_every_time(harness: PublisherHarness) -> None:
+def test_events_are_limited_if_their_text_changes_every_time(harness: PublisherInMemory) -> None:
     for n in range(200):
         harness.now += 0.2
         harness.publish(pool("a", device("x", attributes={"temperature": 40.5 + n})))
@@ -55,7 +55,7 @@ def test_events_are_limited_if_their_text_changes_every_time(harness: PublisherH
     assert len(harness.notes) == BURST + 1
 
 
-def test_removed_devices_and_invalid_pools_are_reported_once(harness: PublisherHarness) -> None:
+def test_removed_devices_and_invalid_pools_are_reported_once(harness: PublisherInMemory) -> None:
     harness.prepared = {"x"}
     harness.publish(pool("a", "x", "y"))
     for _ in range(3):
@@ -77,7 +77,7 @@ def test_removed_devices_and_invalid_pools_are_reported_once(harness: PublisherH
     assert len(harness.notes) == 5, "the removal of the pool has solved the problem"
 
 
-def test_an_event_waits_until_the_node_can_be_read(harness: PublisherHarness) -> None:
+def test_an_event_waits_until_the_node_can_be_read(harness: PublisherInMemory) -> None:
     harness.api.owner_error = ApiUnavailable("no answer")
     fail_discovery(harness, "no module")
     assert harness.notes == []
@@ -93,7 +93,7 @@ def test_an_event_waits_until_the_node_can_be_read(harness: PublisherHarness) ->
     assert len(harness.notes) == 1, "a solved problem is not reported"
 
 
-def test_a_slice_that_lost_its_owner_gets_it_back(harness: PublisherHarness) -> None:
+def test_a_slice_that_lost_its_owner_gets_it_back(harness: PublisherInMemory) -> None:
     """Otherwise it would stay after its Node was deleted."""
     harness.publish(pool("a", "x"))
     (item,) = harness.api.items.values()
@@ -111,7 +111,7 @@ def test_a_slice_that_lost_its_owner_gets_it_back(harness: PublisherHarness) -> 
 
 
 def test_an_owner_that_the_server_drops_is_not_written_forever(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     store = harness.api.store
 
@@ -129,7 +129,7 @@ def test_an_owner_that_the_server_drops_is_not_written_forever(
 
 
 def test_a_feature_that_stays_unavailable_is_logged_once(
-    harness: PublisherHarness, capsys: pytest.CaptureFixture[str]
+    harness: PublisherInMemory, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def drop_taints(body: Any) -> Any:
         devices = [{k: v for k, v in d.items() if k != "taints"} for d in body["spec"]["devices"]]

@@ -14,10 +14,10 @@ from dra_driver.publishing.slice_store import Scope
 from dra_driver.publishing.usage import CHECK_INTERVAL
 from dra_service.kube.client import ApiClient
 from dra_service.kube.watch import WatchEvent
-from dra_testing.driver.publisher_in_memory import DRIVER, NODE, PublisherHarness, device, pool
+from dra_testing.driver.publisher_in_memory import DRIVER, NODE, PublisherInMemory, device, pool
 
 
-def test_a_paused_pool_is_not_delayed_by_one_that_fails(harness: PublisherHarness) -> None:
+def test_a_paused_pool_is_not_delayed_by_one_that_fails(harness: PublisherInMemory) -> None:
     harness.api.faults["a"] = [ApiInvalid("no")]
     for _ in range(10):
         harness.publish(pool("a", "x"), pool("b", "y"))
@@ -34,7 +34,7 @@ def test_a_paused_pool_is_not_delayed_by_one_that_fails(harness: PublisherHarnes
     assert wait == QUIET, "the pause of b, not the retry of a"
 
 
-def test_the_first_failure_of_a_pool_is_retried_soon(harness: PublisherHarness) -> None:
+def test_the_first_failure_of_a_pool_is_retried_soon(harness: PublisherInMemory) -> None:
     harness.api.faults["a"] = [ApiInvalid("no")]
     for _ in range(10):
         harness.publish(pool("a", "x"), pool("b", "y"))
@@ -45,7 +45,7 @@ def test_the_first_failure_of_a_pool_is_retried_soon(harness: PublisherHarness) 
 
 
 def test_retry_after_is_respected_even_if_the_pools_change(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     harness.api.faults["a"] = [ApiUnavailable("busy", 20.0), None]
     assert harness.publish(pool("a", "x")) == 20.0
@@ -59,7 +59,7 @@ def test_retry_after_is_respected_even_if_the_pools_change(
     assert harness.publish(pool("a", "x")) == RETRY_AFTER_MAX
 
 
-def lose_answer(harness: PublisherHarness, number: int) -> None:
+def lose_answer(harness: PublisherInMemory, number: int) -> None:
     """The ``number``-th write from now is made, and its answer gets lost."""
     store, lost = harness.api.store, len(harness.api.writes) + number
 
@@ -73,7 +73,7 @@ def lose_answer(harness: PublisherHarness, number: int) -> None:
 
 
 def test_a_slice_whose_creation_got_no_answer_is_listed_before_the_next_plan(
-    harness: PublisherHarness, monkeypatch: pytest.MonkeyPatch
+    harness: PublisherInMemory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Without an event from the watch."""
     monkeypatch.setattr(layout, "MAX_DEVICES", 1)
@@ -98,7 +98,9 @@ def test_a_slice_whose_creation_got_no_answer_is_listed_before_the_next_plan(
     assert moments == [["v", "w"]]
 
 
-def test_withdrawing_deletes_slices_whose_creation_got_no_answer(harness: PublisherHarness) -> None:
+def test_withdrawing_deletes_slices_whose_creation_got_no_answer(
+    harness: PublisherInMemory,
+) -> None:
     lose_answer(harness, 1)
     assert harness.publish(pool("a", "x")) is not None
     assert len(harness.api.items) == 1
@@ -117,7 +119,7 @@ class Conflicting(ApiClient):
         raise ApiConflict("try again")
 
 
-def test_a_deletion_with_a_conflict_is_repeated(harness: PublisherHarness) -> None:
+def test_a_deletion_with_a_conflict_is_repeated(harness: PublisherInMemory) -> None:
     harness.publish(pool("a", "x"), pool("b", "y"))
     kube_slices = SliceClient(Conflicting(), DRIVER, NODE)
     kept, harness.api.delete = harness.api.delete, kube_slices.delete  # type: ignore[method-assign]
@@ -128,7 +130,7 @@ def test_a_deletion_with_a_conflict_is_repeated(harness: PublisherHarness) -> No
     assert len(harness.api.items) == 1
 
 
-def test_withdrawing_is_retried_soon_even_if_pools_failed_often(harness: PublisherHarness) -> None:
+def test_withdrawing_is_retried_soon_even_if_pools_failed_often(harness: PublisherInMemory) -> None:
     harness.api.faults["a"] = [ApiInvalid("no")]
     for _ in range(10):
         harness.publish(pool("a", "x"), pool("b", "y"))
@@ -143,7 +145,7 @@ def test_withdrawing_is_retried_soon_even_if_pools_failed_often(harness: Publish
     assert wait <= RETRY_MIN
 
 
-def test_retry_after_does_not_delay_withdrawing(harness: PublisherHarness) -> None:
+def test_retry_after_does_not_delay_withdrawing(harness: PublisherInMemory) -> None:
     harness.publish(pool("a", "x"))
     harness.api.faults["a"] = [ApiUnavailable("later", 100.0)]
     assert harness.publish(pool("a", "y")) == 100.0
@@ -165,7 +167,7 @@ def test_retry_after_does_not_delay_withdrawing(harness: PublisherHarness) -> No
 @pytest.mark.parametrize("withdrawing", [False, True])
 @pytest.mark.parametrize("kept", "abc")
 def test_a_slice_that_cannot_be_deleted_does_not_block_others(
-    harness: PublisherHarness, kept: str, *, withdrawing: bool
+    harness: PublisherInMemory, kept: str, *, withdrawing: bool
 ) -> None:
     harness.publish(*(pool(name, name) for name in "abc"))
     delete = harness.api.delete
@@ -188,7 +190,7 @@ def test_a_slice_that_cannot_be_deleted_does_not_block_others(
 
 @pytest.mark.parametrize("invalid", [{}, {"metadata": {}}, {"metadata": {"name": "s", "uid": "u"}}])
 def test_an_invalid_event_does_not_end_the_publishing_thread(
-    harness: PublisherHarness, invalid: dict[str, Any]
+    harness: PublisherInMemory, invalid: dict[str, Any]
 ) -> None:
     harness.publish(pool("a", "x"))
     harness.publisher.handle(WatchEvent("ADDED", invalid))

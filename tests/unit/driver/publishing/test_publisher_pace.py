@@ -30,7 +30,7 @@ from dra_driver.publishing.slice_store import Scope
 from dra_driver.publishing.usage import CHECK_INTERVAL
 from dra_service.kube.watch import WatchEvent
 from dra_service.process.backoff import TokenBucket
-from dra_testing.driver.publisher_in_memory import PublisherHarness, copied, device, pool
+from dra_testing.driver.publisher_in_memory import PublisherInMemory, copied, device, pool
 from dra_testing.plugins.soak import cases
 
 #: Devices in a slice, so that few devices need many slices.
@@ -48,13 +48,13 @@ def full(slices: int, serial: int, name: str = "n1") -> Pool:
     return pool(name, *(device(f"d-{n}", attributes=attributes) for n in range(slices * FULL)))
 
 
-def serials(harness: PublisherHarness, name: str = "n1") -> set[int]:
+def serials(harness: PublisherInMemory, name: str = "n1") -> set[int]:
     """Attributes ``serial`` of the published devices of a pool."""
     return {device["attributes"]["serial"]["int"] for device in harness.api.devices(name)}
 
 
 def test_a_delayed_change_starts_once_it_can_be_made_without_a_pause(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     slices = 40
     assert harness.publish(full(slices, 0)) is None
@@ -76,7 +76,7 @@ def test_a_delayed_change_starts_once_it_can_be_made_without_a_pause(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("slices", [60, int(BURST)])
-def test_a_delayed_pool_is_published_before_others(harness: PublisherHarness, slices: int) -> None:
+def test_a_delayed_pool_is_published_before_others(harness: PublisherInMemory, slices: int) -> None:
     for serial in range(12):
         harness.publish(full(60, serial, "a"), full(slices, serial, "b"))
         harness.now += 60 / RATE
@@ -86,7 +86,7 @@ def test_a_delayed_pool_is_published_before_others(harness: PublisherHarness, sl
 
 @pytest.mark.parametrize("error", [ApiUnavailable("connection lost"), KeyError("metadata")])
 def test_a_change_without_an_answer_can_be_reverted(
-    harness: PublisherHarness, error: Exception
+    harness: PublisherInMemory, error: Exception
 ) -> None:
     """It was made, and the watch has not reported it yet."""
     harness.publish(full(1, 0))
@@ -98,7 +98,7 @@ def test_a_change_without_an_answer_can_be_reverted(
     assert harness.publisher.last_error == ""
 
 
-def test_a_deletion_without_an_answer_can_be_reverted(harness: PublisherHarness) -> None:
+def test_a_deletion_without_an_answer_can_be_reverted(harness: PublisherInMemory) -> None:
     harness.publish(full(1, 0))
     harness.api.lost_answers = [ApiUnavailable("connection lost")]
     assert harness.publish() is not None
@@ -107,7 +107,9 @@ def test_a_deletion_without_an_answer_can_be_reverted(harness: PublisherHarness)
     assert serials(harness) == {0}
 
 
-def test_a_slice_that_was_created_without_an_answer_is_withdrawn(harness: PublisherHarness) -> None:
+def test_a_slice_that_was_created_without_an_answer_is_withdrawn(
+    harness: PublisherInMemory,
+) -> None:
     harness.api.lost_answers = [ApiUnavailable("connection lost")]
     assert harness.publish(full(1, 0)) is not None
     harness.publisher.withdraw()
@@ -116,7 +118,7 @@ def test_a_slice_that_was_created_without_an_answer_is_withdrawn(harness: Publis
     assert harness.publisher.withdrawn.is_set()
 
 
-def test_a_change_that_makes_progress_is_continued_soon(harness: PublisherHarness) -> None:
+def test_a_change_that_makes_progress_is_continued_soon(harness: PublisherInMemory) -> None:
     """A half-written pool must not wait for the maximum delay."""
     harness.api.faults["n1"] = [ApiUnavailable("broken")]
     waits = [harness.publish(full(3, 0)) or 0.0 for _ in range(8)]
@@ -132,7 +134,7 @@ def test_a_change_that_makes_progress_is_continued_soon(harness: PublisherHarnes
     ("error", "lists"), [(ApiUnavailable("502"), 2), (ApiBusy("429"), 0), (ApiForbidden("403"), 0)]
 )
 def test_slices_are_listed_again_only_if_a_write_may_have_been_made(
-    harness: PublisherHarness, error: Exception, lists: int
+    harness: PublisherInMemory, error: Exception, lists: int
 ) -> None:
     """Not if a busy server has rejected the write."""
     harness.publish(full(1, 0))
@@ -146,7 +148,7 @@ def test_slices_are_listed_again_only_if_a_write_may_have_been_made(
     assert harness.api.lists == before + lists
 
 
-def test_an_error_is_reported_while_another_pool_is_delayed(harness: PublisherHarness) -> None:
+def test_an_error_is_reported_while_another_pool_is_delayed(harness: PublisherInMemory) -> None:
     harness.publish(full(40, 0, "b"))
     harness.publish(full(40, 1, "b"))
     harness.api.faults["a"] = [ApiUnavailable("broken")]
@@ -155,7 +157,7 @@ def test_an_error_is_reported_while_another_pool_is_delayed(harness: PublisherHa
 
 
 def test_unchanged_slices_are_not_parsed_again(
-    harness: PublisherHarness, monkeypatch: pytest.MonkeyPatch
+    harness: PublisherInMemory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     read: list[str] = []
     inner = wire.published_slice
@@ -201,7 +203,7 @@ def test_the_write_limit_delays_a_pool() -> None:
 
 
 def slow_updates(
-    harness: PublisherHarness, seconds: float, meanwhile: Callable[[], None] = lambda: None
+    harness: PublisherInMemory, seconds: float, meanwhile: Callable[[], None] = lambda: None
 ) -> None:
     def slow(verb: str, body: dict[str, Any]) -> dict[str, Any]:
         harness.now += seconds if verb == "update" else 0.0
@@ -214,7 +216,7 @@ def slow_updates(
 
 @pytest.mark.parametrize(("took", "pause"), [(2.0, 2.0), (100.0, PAUSE_MAX)])
 def test_a_pool_that_keeps_changing_pauses_for_as_long_as_its_change_took(
-    harness: PublisherHarness, took: float, pause: float
+    harness: PublisherInMemory, took: float, pause: float
 ) -> None:
     slow_updates(harness, took / 2)
     harness.publish(full(2, 0))
@@ -228,7 +230,7 @@ def test_a_pool_that_keeps_changing_pauses_for_as_long_as_its_change_took(
     assert serials(harness) == {-1}
 
 
-def test_the_last_change_does_not_wait_for_the_end_of_the_pause(harness: PublisherHarness) -> None:
+def test_the_last_change_does_not_wait_for_the_end_of_the_pause(harness: PublisherInMemory) -> None:
     slow_updates(harness, 1.0)
     harness.publish(full(2, 0))
     harness.publish(full(2, 1))
@@ -240,7 +242,7 @@ def test_the_last_change_does_not_wait_for_the_end_of_the_pause(harness: Publish
     assert serials(harness) == {2}
 
 
-def test_an_outdated_change_is_abandoned_once(harness: PublisherHarness) -> None:
+def test_an_outdated_change_is_abandoned_once(harness: PublisherInMemory) -> None:
     harness.publish(full(8, 0, "a"), full(8, 0))
     reported = full(8, 1, "a"), full(8, 2)
     slow_updates(harness, 0.25, lambda: harness.report(*reported))
@@ -256,7 +258,7 @@ def test_an_outdated_change_is_abandoned_once(harness: PublisherHarness) -> None
 
 @pytest.mark.parametrize(("slices", "keeps_changing"), [(8, True), (99, False)])
 def test_a_change_is_finished_if_the_next_one_would_be_outdated_or_delayed(
-    harness: PublisherHarness, slices: int, *, keeps_changing: bool
+    harness: PublisherInMemory, slices: int, *, keeps_changing: bool
 ) -> None:
     harness.publish(full(slices, 0))
     harness.now += 10.0
@@ -271,7 +273,7 @@ def test_a_change_is_finished_if_the_next_one_would_be_outdated_or_delayed(
 
 
 def test_a_change_that_fails_halfway_is_continued_without_a_pause(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     slow_updates(harness, 0.5)
     harness.publish(full(8, 0))
@@ -288,7 +290,7 @@ def test_a_change_that_fails_halfway_is_continued_without_a_pause(
 @pytest.mark.soak
 @pytest.mark.parametrize("interval", [0.25, 0.75, 1.0, 1.5, 2.5, 3.0])
 def test_a_pool_is_complete_half_of_the_time_however_often_it_changes(
-    harness: PublisherHarness, interval: float
+    harness: PublisherInMemory, interval: float
 ) -> None:
     def reported() -> Pool:
         return full(8, int((harness.now - began) / interval))
@@ -303,7 +305,7 @@ def test_a_pool_is_complete_half_of_the_time_however_often_it_changes(
     assert 0.4 < incomplete / (harness.now - began) < 0.52
 
 
-def test_a_paused_pool_does_not_delay_others(harness: PublisherHarness) -> None:
+def test_a_paused_pool_does_not_delay_others(harness: PublisherInMemory) -> None:
     slow_updates(harness, 1.0)
     harness.publish(full(1, 0, "a"), full(1, 0, "b"))
     assert harness.publish(full(1, 1, "a"), full(1, 0, "b")) is None

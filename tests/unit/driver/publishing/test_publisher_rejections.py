@@ -27,7 +27,7 @@ from dra_driver.publishing.pool_writer import RETRY_INTERVAL
 from dra_driver.publishing.rules import features, layout
 from dra_driver.publishing.usage import CHECK_INTERVAL
 from dra_service.kube.watch import WatchEvent
-from dra_testing.driver.publisher_in_memory import PublisherHarness, copied, device, pool
+from dra_testing.driver.publisher_in_memory import PublisherInMemory, copied, device, pool
 
 
 def numbered(count: int, serial: int = 0) -> list[Device]:
@@ -47,7 +47,7 @@ def numbered(count: int, serial: int = 0) -> list[Device]:
     ],
     ids=lambda invalid: repr(invalid)[:60],
 )
-def test_an_invalid_pool_does_not_affect_others(harness: PublisherHarness, invalid: Pool) -> None:
+def test_an_invalid_pool_does_not_affect_others(harness: PublisherInMemory, invalid: Pool) -> None:
     harness.publish(pool("a", "old"))
     harness.publish(invalid, pool("b", "y"))
     assert harness.api.names("b") == ["y"]
@@ -57,7 +57,7 @@ def test_an_invalid_pool_does_not_affect_others(harness: PublisherHarness, inval
 
 
 def test_a_pool_that_is_invalid_from_the_start_stays_as_it_was_published(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     harness.publish(pool("a", "x", "y"), pool("gone", "z"))
     harness.start()
@@ -73,7 +73,7 @@ def test_a_pool_that_is_invalid_from_the_start_stays_as_it_was_published(
 
 
 @pytest.mark.parametrize("more", [0, 1], ids=["two", "three"])
-def test_of_pools_with_one_name_none_is_published(harness: PublisherHarness, more: int) -> None:
+def test_of_pools_with_one_name_none_is_published(harness: PublisherInMemory, more: int) -> None:
     harness.publish(pool("a", "x"))
     harness.start()
     twice = [pool("a", device(f"y-{n}")) for n in range(2 + more)]
@@ -87,7 +87,7 @@ def test_of_pools_with_one_name_none_is_published(harness: PublisherHarness, mor
 # -- rejected devices
 
 
-def reject(harness: PublisherHarness, *names: str) -> None:
+def reject(harness: PublisherInMemory, *names: str) -> None:
     """From now on the server rejects devices with these names, and no others."""
 
     def check(body: Any) -> None:
@@ -100,7 +100,7 @@ def reject(harness: PublisherHarness, *names: str) -> None:
 
 
 def test_all_rejected_devices_of_many_slices_are_left_out(
-    harness: PublisherHarness, monkeypatch: pytest.MonkeyPatch
+    harness: PublisherInMemory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(layout, "MAX_DEVICES", 2)
     reject(harness, *(f"d-{n}" for n in range(0, 40, 2)))
@@ -109,7 +109,7 @@ def test_all_rejected_devices_of_many_slices_are_left_out(
     assert harness.publisher.last_error == ""
 
 
-def test_it_is_not_ready_while_no_device_is_accepted(harness: PublisherHarness) -> None:
+def test_it_is_not_ready_while_no_device_is_accepted(harness: PublisherInMemory) -> None:
     harness.publish(pool("a", "x"))
     harness.prepared = {"x"}
     reject(harness, "y")
@@ -127,7 +127,7 @@ def test_it_is_not_ready_while_no_device_is_accepted(harness: PublisherHarness) 
 
 
 def test_a_rejected_device_is_retried_by_a_dry_run(
-    harness: PublisherHarness, monkeypatch: pytest.MonkeyPatch
+    harness: PublisherInMemory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A rejected write would leave the pool incomplete for a moment."""
     monkeypatch.setattr(layout, "MAX_DEVICES", 2)
@@ -156,7 +156,7 @@ def test_a_rejected_device_is_retried_by_a_dry_run(
 
 
 def test_a_device_that_is_rejected_again_is_reported_once(
-    harness: PublisherHarness, capsys: pytest.CaptureFixture[str]
+    harness: PublisherInMemory, capsys: pytest.CaptureFixture[str]
 ) -> None:
     reject(harness, "x", "y")
     harness.publish(pool("a", *"xz"))
@@ -173,7 +173,7 @@ def test_a_device_that_is_rejected_again_is_reported_once(
 
 @pytest.mark.parametrize("pool_name", ["a", "old-{}"])
 def test_removed_devices_and_pools_are_not_kept_in_memory(
-    harness: PublisherHarness, pool_name: str
+    harness: PublisherInMemory, pool_name: str
 ) -> None:
     for n in range(50):
         reject(harness, f"old-{n}")
@@ -185,7 +185,7 @@ def test_removed_devices_and_pools_are_not_kept_in_memory(
     assert not names & {f"old-{n}" for n in range(45)}
 
 
-def test_a_rejected_device_is_left_out_until_it_changes(harness: PublisherHarness) -> None:
+def test_a_rejected_device_is_left_out_until_it_changes(harness: PublisherInMemory) -> None:
     reject(harness, "x")
     harness.publish(pool("a", "x", "y"))
     reject(harness)
@@ -197,7 +197,7 @@ def test_a_rejected_device_is_left_out_until_it_changes(harness: PublisherHarnes
 
 @pytest.mark.parametrize("error", [ApiInvalid("a policy"), ApiForbidden("a webhook")], ids=repr)
 def test_a_device_that_is_rejected_again_without_causes_does_not_block_others(
-    harness: PublisherHarness, error: ApiError, monkeypatch: pytest.MonkeyPatch
+    harness: PublisherInMemory, error: ApiError, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(layout, "MAX_DEVICES", 2)
     reject(harness, "d-4")
@@ -217,7 +217,7 @@ def test_a_device_that_is_rejected_again_without_causes_does_not_block_others(
 
 
 def test_rejected_devices_are_retried_after_an_upgrade_of_the_server(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     reject(harness, "x")
     harness.publish(pool("a", "x", "y"))
@@ -231,7 +231,7 @@ def test_rejected_devices_are_retried_after_an_upgrade_of_the_server(
     assert harness.api.names("a") == ["x", "y"]
 
 
-def test_a_pool_that_the_server_keeps_rejecting_is_an_error(harness: PublisherHarness) -> None:
+def test_a_pool_that_the_server_keeps_rejecting_is_an_error(harness: PublisherInMemory) -> None:
     harness.api.dropped = {"taints"}
     reject(harness, "x")
     serials = itertools.count()
@@ -242,7 +242,7 @@ def test_a_pool_that_the_server_keeps_rejecting_is_an_error(harness: PublisherHa
 
 
 def test_a_removed_device_is_no_longer_counted_as_rejected(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     reject(harness, "x")
     harness.publish(pool("a", "x", "y"))
@@ -252,7 +252,7 @@ def test_a_removed_device_is_no_longer_counted_as_rejected(
 
 
 def test_a_problem_that_returns_is_logged_again(
-    harness: PublisherHarness, capsys: pytest.CaptureFixture[str]
+    harness: PublisherInMemory, capsys: pytest.CaptureFixture[str]
 ) -> None:
     wrong = device("x", attributes={"a": 1.5})
     for devices in ([wrong], [wrong], [device("x")], [wrong]):
@@ -264,14 +264,14 @@ def test_a_problem_that_returns_is_logged_again(
     assert capsys.readouterr().out.count("removed device in use") == 2
 
 
-def test_metrics_of_a_removed_pool_are_removed(harness: PublisherHarness) -> None:
+def test_metrics_of_a_removed_pool_are_removed(harness: PublisherInMemory) -> None:
     harness.publish(pool("a", device("x", attributes={"a": 1.5})), pool("b"))
     harness.publish(pool("b"))
     assert 'pool="a"' not in harness.metrics.text()
     assert 'pool="b"' in harness.metrics.text()
 
 
-def test_the_name_of_a_pool_can_be_a_member_of_an_enum(harness: PublisherHarness) -> None:
+def test_the_name_of_a_pool_can_be_a_member_of_an_enum(harness: PublisherInMemory) -> None:
     class Names(str, enum.Enum):  # noqa: UP042
         A = "a"
 
@@ -279,7 +279,7 @@ def test_the_name_of_a_pool_can_be_a_member_of_an_enum(harness: PublisherHarness
     assert harness.api.names("a") == ["x"]
 
 
-def test_pools_stay_after_a_failed_or_invalid_discovery(harness: PublisherHarness) -> None:
+def test_pools_stay_after_a_failed_or_invalid_discovery(harness: PublisherInMemory) -> None:
     harness.publish(pool("a", "x"))
     for found in (DiscoveryResult(error="not now"), DiscoveryResult((pool("a", "y", "y"),))):
         harness.api.items.clear()
@@ -291,7 +291,9 @@ def test_pools_stay_after_a_failed_or_invalid_discovery(harness: PublisherHarnes
 
 
 @pytest.mark.parametrize("minor", [35, 36, 37, 38])
-def test_node_resources_have_the_shape_of_the_server(harness: PublisherHarness, minor: int) -> None:
+def test_node_resources_have_the_shape_of_the_server(
+    harness: PublisherInMemory, minor: int
+) -> None:
     harness.api.minor = minor
     cpu = NodeAllocatable(AllocatableMapping(device_multiplier=Quantity.parse("1")))
     harness.publish(pool("a", device("x", node_allocatable={"cpu": cpu})))
@@ -302,7 +304,7 @@ def test_node_resources_have_the_shape_of_the_server(harness: PublisherHarness, 
 
 @pytest.mark.parametrize(("minor", "names"), [(37, ["y"]), (38, ["x", "y"])])
 def test_storage_is_a_node_resource_from_138_on(
-    harness: PublisherHarness, minor: int, names: list[str]
+    harness: PublisherInMemory, minor: int, names: list[str]
 ) -> None:
     """Also in the first report, which comes before the version of the server is known."""
     harness.api.minor = minor
@@ -311,7 +313,7 @@ def test_storage_is_a_node_resource_from_138_on(
     assert harness.api.names("a") == names
 
 
-def test_a_pool_that_needs_an_unavailable_feature_is_withheld(harness: PublisherHarness) -> None:
+def test_a_pool_that_needs_an_unavailable_feature_is_withheld(harness: PublisherInMemory) -> None:
     harness.publish(pool("a", "x", "y"))
     harness.api.dropped, harness.prepared = {"allNodes"}, {"y"}
     harness.publish(pool("a", "x"), pool("f", device("z", all_nodes=True), nodes=Nodes.EACH_DEVICE))
@@ -324,7 +326,7 @@ def test_a_pool_that_needs_an_unavailable_feature_is_withheld(harness: Publisher
     ("error", "minor"), [(ApiForbidden("no"), 38), (ApiUnavailable("?"), None)]
 )
 def test_the_newest_version_is_assumed_only_if_reading_it_is_forbidden(
-    harness: PublisherHarness, error: ApiError, minor: int | None, monkeypatch: pytest.MonkeyPatch
+    harness: PublisherInMemory, error: ApiError, minor: int | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(harness.api, "minor_version", Mock(side_effect=error))
     harness.publish(pool("a", "x"))
@@ -335,7 +337,7 @@ def test_the_newest_version_is_assumed_only_if_reading_it_is_forbidden(
 # -- the API server and other clients
 
 
-def test_an_invalid_answer_to_a_write_is_not_stored(harness: PublisherHarness) -> None:
+def test_an_invalid_answer_to_a_write_is_not_stored(harness: PublisherInMemory) -> None:
     store = harness.api.store
 
     def invalid(verb: str, body: Any) -> Any:
@@ -349,7 +351,7 @@ def test_an_invalid_answer_to_a_write_is_not_stored(harness: PublisherHarness) -
 
 
 def test_the_server_version_is_read_again_after_a_list(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     harness.publish(pool("a", "x"))
     harness.relist()
@@ -358,7 +360,7 @@ def test_the_server_version_is_read_again_after_a_list(
     assert harness.publisher.features.minor == 38
 
 
-def test_metadata_of_other_clients_is_kept(harness: PublisherHarness) -> None:
+def test_metadata_of_other_clients_is_kept(harness: PublisherInMemory) -> None:
     harness.publish(pool("a", "x"))
     (item,) = harness.api.items.values()
     kept = {"labels": {"a": "b"}, "finalizers": ["e.f/g"]}
@@ -375,7 +377,7 @@ def test_metadata_of_other_clients_is_kept(harness: PublisherHarness) -> None:
 
 
 def test_a_device_in_use_that_another_client_published_twice_does_not_block_others(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     harness.publish(pool("a", "x"), pool("b", "y"))
     twice = next(i for i in harness.api.items.values() if i["spec"]["pool"]["name"] == "a")
@@ -389,7 +391,7 @@ def test_a_device_in_use_that_another_client_published_twice_does_not_block_othe
     assert harness.publisher.last_error == ""
 
 
-def test_removed_devices_in_use_keep_their_counters(harness: PublisherHarness) -> None:
+def test_removed_devices_in_use_keep_their_counters(harness: PublisherInMemory) -> None:
     sets = tuple(CounterSet(f"gpu-{n}", {"m": Counter(Quantity.parse("2"))}) for n in range(2))
     devices = [
         device(
@@ -408,7 +410,9 @@ def test_removed_devices_in_use_keep_their_counters(harness: PublisherHarness) -
     assert [s["name"] for spec in specs for s in spec.get("sharedCounters", ())] == ["gpu-1"]
 
 
-def test_node_resources_follow_what_a_restarted_kubelet_declares(harness: PublisherHarness) -> None:
+def test_node_resources_follow_what_a_restarted_kubelet_declares(
+    harness: PublisherInMemory,
+) -> None:
     def refuse(body: Any) -> None:
         if "nodeAllocatableResources" in body["spec"]["devices"][0]:
             raise ApiForbidden("the node does not declare the feature")
@@ -450,7 +454,7 @@ def test_node_resources_follow_what_a_restarted_kubelet_declares(harness: Publis
     assert not mapped()
 
 
-def test_only_the_publisher_counts_rejected_devices(harness: PublisherHarness) -> None:
+def test_only_the_publisher_counts_rejected_devices(harness: PublisherInMemory) -> None:
     counted = 'devices_rejected{by="validation",pool="a"} 1'
     for holds_lock in (True, False, True):
         harness.holds_lock = holds_lock
@@ -458,7 +462,7 @@ def test_only_the_publisher_counts_rejected_devices(harness: PublisherHarness) -
         assert (counted in harness.metrics.text()) is holds_lock
 
 
-def test_a_pool_is_counted_while_it_is_invalid(harness: PublisherHarness) -> None:
+def test_a_pool_is_counted_while_it_is_invalid(harness: PublisherInMemory) -> None:
     harness.publish(pool("Not Valid", "x"), pool("b", "y"))
     assert "pools_rejected 1.0" in harness.metrics.text()
     harness.publish(pool("b", "y"))

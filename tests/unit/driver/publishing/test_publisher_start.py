@@ -4,7 +4,7 @@ import contextlib
 import threading
 
 from dra_driver.publishing.discovery import DiscoveryResult
-from dra_testing.driver.publisher_in_memory import PublisherHarness, pool
+from dra_testing.driver.publisher_in_memory import PublisherInMemory, pool
 from testcluster.polling import wait_for
 
 
@@ -19,7 +19,7 @@ def running(publisher):
 
 
 def test_it_waits_for_the_driver_and_the_kubelet_and_says_so():
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     harness.start(awaits_registration=True)
     publisher = harness.publisher
     assert harness.step() is None
@@ -30,7 +30,7 @@ def test_it_waits_for_the_driver_and_the_kubelet_and_says_so():
 
 
 def test_a_registration_and_a_withdrawal_wake_its_thread():
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     harness.start(awaits_registration=True)
     publisher = harness.publisher
     with running(publisher):

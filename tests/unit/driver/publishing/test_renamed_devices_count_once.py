@@ -9,7 +9,7 @@ from dra_core.model.devices import Capacity, Counter, CounterConsumption, Reques
 from dra_core.model.slices import CounterSet
 from dra_core.model.taints import DeviceTaint
 from dra_core.quantity import Quantity
-from dra_testing.driver.publisher_in_memory import DRIVER, PublisherHarness, device, pool
+from dra_testing.driver.publisher_in_memory import DRIVER, PublisherInMemory, device, pool
 
 GI = {n: Quantity.parse(f"{n}Gi") for n in (10, 20, 30, 40, 80)}
 GPU = device("gpu", allow_multiple_allocations=True, capacity={"memory": Capacity(GI[80])})
@@ -42,7 +42,7 @@ def hold(harness, name, **fields):
 
 
 def test_parts_in_use_are_taken_from_the_shared_device():
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     assert len(settle(harness, shared(), "allowMultipleAllocations")) == 4
     hold(harness, "quarter-2")
     found = settle(harness, shared())
@@ -57,7 +57,7 @@ def test_parts_in_use_are_taken_from_the_shared_device():
 def test_a_smaller_capacity_keeps_a_valid_policy():
     policy = RequestPolicy(default=GI[10], valid_values=(GI[10], GI[40], GI[80]))
     reported = shared(replace(GPU, capacity={"memory": Capacity(GI[80], policy)}))
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     harness.api.check = lambda body: [
         capacity.pop("requestPolicy", None)
         for found in body["spec"]["devices"]
@@ -71,7 +71,7 @@ def test_a_smaller_capacity_keeps_a_valid_policy():
 
 
 def test_shares_in_use_are_taken_from_the_parts():
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     settle(harness, shared())
     hold(harness, "gpu", share_id="one", consumed_capacity={"memory": GI[30]})
     found = settle(harness, shared(), "allowMultipleAllocations")
@@ -82,7 +82,7 @@ def test_shares_in_use_are_taken_from_the_parts():
 
 
 def test_a_fault_of_the_hardware_reaches_the_pods_of_its_former_form():
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     settle(harness, shared(), "allowMultipleAllocations")
     hold(harness, "quarter-0")
     found = settle(harness, shared(replace(GPU, taints=(DeviceTaint("a/b", "NoExecute"),))))
@@ -103,7 +103,7 @@ def test_a_replacement_in_use_consumes_the_counters_of_its_device():
             "DRAPartitionableDevices": lambda d: device("card") if d.name == "whole" else None
         },
     )
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     assert list(settle(harness, reported, "consumesCounters")) == ["card"]
     hold(harness, "card")
     found = settle(harness, reported)
@@ -113,7 +113,7 @@ def test_a_replacement_in_use_consumes_the_counters_of_its_device():
 
 @pytest.mark.parametrize("dropped", [(), ("allowMultipleAllocations",)], ids=["on", "off"])
 def test_an_idle_driver_lists_no_claims(dropped):
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     for _ in range(30):
         harness.start()
         settle(harness, shared(), *dropped)
@@ -122,7 +122,7 @@ def test_an_idle_driver_lists_no_claims(dropped):
 
 
 def test_a_gate_that_is_turned_off_is_noticed_without_a_new_list_of_slices():
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     settle(harness, shared())
     harness.api.dropped = {"allowMultipleAllocations"}
     for seconds in (600.0, 5.0):

@@ -3,7 +3,7 @@
 import pytest
 
 from dra_driver.publishing.discovery import DiscoveryResult
-from dra_testing.driver.publisher_in_memory import NODE, PublisherHarness, device, pool
+from dra_testing.driver.publisher_in_memory import NODE, PublisherInMemory, device, pool
 
 INVALID = {"celsius": 1.5}
 
@@ -19,7 +19,7 @@ def wait(harness, minutes):
 
 @pytest.mark.parametrize("reason", ["InvalidPool", "DiscoveryFailed", "PoolNameConflict"])
 def test_an_event_is_renewed_until_its_cause_is_gone(reason):
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     if reason == "InvalidPool":
         harness.publish(pool(NODE, "gpu", "gpu"))
     elif reason == "DiscoveryFailed":
@@ -39,7 +39,7 @@ def test_an_event_is_renewed_until_its_cause_is_gone(reason):
 
 
 def test_new_events_of_one_pool_do_not_delay_the_renewal_for_another():
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     steady = pool(NODE, device("steady", attributes=INVALID))
     for name in ("first", "second"):
         harness.publish(steady, pool(f"{NODE}/b", device(name, attributes=INVALID)))

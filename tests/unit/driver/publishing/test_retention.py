@@ -23,7 +23,7 @@ from dra_driver.publishing.discovery import DiscoveryResult
 from dra_driver.publishing.retention import PublishedFile
 from dra_driver.publishing.rules import removed_devices
 from dra_driver.publishing.usage import CHECK_INTERVAL
-from dra_testing.driver.publisher_in_memory import DRIVER, NODE, PublisherHarness, device, pool
+from dra_testing.driver.publisher_in_memory import DRIVER, NODE, PublisherInMemory, device, pool
 
 TAINT = f"{DRIVER}/removed"
 
@@ -37,11 +37,11 @@ def counters(**values: str) -> dict[str, Counter]:
 
 
 @pytest.fixture
-def harness(tmp_path: Path) -> PublisherHarness:
-    return PublisherHarness(PublishedFile(tmp_path / "published.json", DRIVER, NODE))
+def harness(tmp_path: Path) -> PublisherInMemory:
+    return PublisherInMemory(PublishedFile(tmp_path / "published.json", DRIVER, NODE))
 
 
-def tainted(harness: PublisherHarness) -> list[str]:
+def tainted(harness: PublisherInMemory) -> list[str]:
     """Devices with the taint, as pool/device."""
     specs = [item["spec"] for item in harness.api.items.values()]
     return [
@@ -52,7 +52,7 @@ def tainted(harness: PublisherHarness) -> list[str]:
     ]
 
 
-def test_a_removed_device_stays_while_it_is_allocated(harness: PublisherHarness) -> None:
+def test_a_removed_device_stays_while_it_is_allocated(harness: PublisherInMemory) -> None:
     harness.publish(pool("a", "x", "y"))
     harness.allocated = {identity("a", "x")}
     assert harness.publish(pool("a", "y")) == CHECK_INTERVAL
@@ -65,7 +65,7 @@ def test_a_removed_device_stays_while_it_is_allocated(harness: PublisherHarness)
 
 
 def test_pods_of_a_removed_device_are_evicted_after_the_time_of_the_pool(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     def effects() -> list[str]:
         (item,) = harness.api.items.values()
@@ -103,7 +103,7 @@ def test_a_retained_device_has_only_the_taint_of_the_present_reason(harness) -> 
 
 def test_a_device_in_use_of_an_older_generation_stays() -> None:
     """A pool may be incomplete after a crash."""
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     harness.publish(pool("a", *(f"d-{n}" for n in range(129))))
     harness.api.items[min(harness.api.items)]["spec"]["pool"]["generation"] = 2
     harness.start()
@@ -112,7 +112,7 @@ def test_a_device_in_use_of_an_older_generation_stays() -> None:
     assert harness.api.names("a") == ["d-0", "d-128"]
 
 
-def test_devices_of_different_pools_can_have_the_same_name(harness: PublisherHarness) -> None:
+def test_devices_of_different_pools_can_have_the_same_name(harness: PublisherInMemory) -> None:
     harness.publish(pool("a", "x"), pool("b", "x"))
     harness.allocated = {identity("a", "x")}
     harness.publish(pool("a", "x"), pool("b"))
@@ -122,7 +122,7 @@ def test_devices_of_different_pools_can_have_the_same_name(harness: PublisherHar
 
 
 def test_a_device_that_is_allocated_while_it_is_removed_comes_back(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     """The scheduler may not have seen the change of the slice."""
     harness.publish(pool("a", "x", "y"))
@@ -135,7 +135,7 @@ def test_a_device_that_is_allocated_while_it_is_removed_comes_back(
 
 
 def test_removed_devices_in_use_are_restored_after_slices_were_deleted(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     harness.publish(pool("a", "x", "y"))
     harness.allocated = {identity("a", "x")}
@@ -151,7 +151,7 @@ def test_removed_devices_in_use_are_restored_after_slices_were_deleted(
 
 
 def test_a_record_that_was_removed_is_written_again(
-    harness: PublisherHarness, tmp_path: Path
+    harness: PublisherInMemory, tmp_path: Path
 ) -> None:
     """For example with the folder of the driver, when a kubelet is reinstalled."""
     harness.allocated = {identity("a", "x")}
@@ -245,7 +245,7 @@ def test_invalid_taints_keep_their_effects(harness, given, published) -> None:
     assert [note for note in harness.notes if note.startswith("DriverProblem: taints of device")]
 
 
-def test_an_invalid_record_is_ignored(harness: PublisherHarness, tmp_path: Path) -> None:
+def test_an_invalid_record_is_ignored(harness: PublisherInMemory, tmp_path: Path) -> None:
     harness.publish(pool("a", "x"))
     for content in ("", "{", "[]", '{"version": 2}', '{"version": 1, "slices": [{}]}'):
         (tmp_path / "published.json").write_text(content)
@@ -254,7 +254,7 @@ def test_an_invalid_record_is_ignored(harness: PublisherHarness, tmp_path: Path)
         assert harness.publisher.last_error == ""
 
 
-def test_a_device_in_use_keeps_its_last_valid_form(harness: PublisherHarness) -> None:
+def test_a_device_in_use_keeps_its_last_valid_form(harness: PublisherInMemory) -> None:
     """Whether validation or the server rejects the new form."""
 
     def check(body: Any) -> None:
@@ -276,7 +276,7 @@ def test_a_device_in_use_keeps_its_last_valid_form(harness: PublisherHarness) ->
 
 
 def test_a_device_in_use_that_the_server_rejects_does_not_block_others(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     harness.publish(pool("a", device("x", attributes={"n": 1}), "y"))
     harness.allocated = {identity("a", "x")}
@@ -294,7 +294,7 @@ def test_a_device_in_use_that_the_server_rejects_does_not_block_others(
 
 
 def test_a_removed_device_in_use_is_published_without_taint_if_taints_are_unavailable(
-    harness: PublisherHarness,
+    harness: PublisherInMemory,
 ) -> None:
     harness.publish(pool("a", "x", "y"))
     harness.api.dropped = {"taints"}
@@ -304,7 +304,7 @@ def test_a_removed_device_in_use_is_published_without_taint_if_taints_are_unavai
     assert tainted(harness) == []
 
 
-def test_removed_devices_in_use_still_consume_counters(harness: PublisherHarness) -> None:
+def test_removed_devices_in_use_still_consume_counters(harness: PublisherInMemory) -> None:
     """Even if the driver renames its counters."""
 
     def slot(name: str, counter: str) -> Device:
@@ -340,7 +340,7 @@ def test_a_removed_device_gets_the_node_selection_of_its_pool(nodes: Nodes) -> N
     assert held(plain, each) == device("x", **where)
 
 
-def test_claims_are_listed_only_while_devices_are_removed(harness: PublisherHarness) -> None:
+def test_claims_are_listed_only_while_devices_are_removed(harness: PublisherInMemory) -> None:
     for _ in range(5):
         harness.publish(pool("a", "x", "y"), pool("b", "x"))
     assert harness.claim_lists == 0
@@ -359,7 +359,7 @@ def test_claims_are_listed_only_while_devices_are_removed(harness: PublisherHarn
 
 @pytest.mark.parametrize("was_allocated", [False, True])
 def test_an_unused_device_is_removed_although_lists_take_time(
-    harness: PublisherHarness, was_allocated: bool
+    harness: PublisherInMemory, was_allocated: bool
 ) -> None:
     """``y`` is removed during the pause after a list, so that it first counts as used."""
     harness.list_seconds = 0.1
@@ -389,7 +389,7 @@ def test_a_claim_that_keeps_a_removed_device_is_read_instead_of_all_claims(harne
 
 @pytest.mark.parametrize("error", [ApiForbidden("no right"), ApiUnavailable("no answer")], ids=repr)
 def test_removed_devices_stay_while_claims_cannot_be_listed(
-    harness: PublisherHarness, error: Exception
+    harness: PublisherInMemory, error: Exception
 ) -> None:
     harness.publish(pool("a", "x", "y"))
     harness.claim_error = error

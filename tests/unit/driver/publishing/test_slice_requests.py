@@ -15,7 +15,7 @@ from dra_testing.api.recording_client import RecordingClient, Request, Text
 from dra_testing.driver.publisher_in_memory import (
     DRIVER,
     NODE,
-    PublisherHarness,
+    PublisherInMemory,
     copied,
     device,
     pool,
@@ -56,7 +56,7 @@ def server():
 
 @pytest.fixture
 def harness(server):
-    harness = PublisherHarness()
+    harness = PublisherInMemory()
     harness.api = SliceClient(server, DRIVER, NODE)
     harness.start()
     return harness

@@ -6,7 +6,7 @@ from dra_core.errors import ApiInvalid
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import UNREGISTERED_KEY, DeviceTaint
 from dra_driver.publishing.discovery import DiscoveryResult
-from dra_testing.driver.publisher_in_memory import DRIVER, PublisherHarness, device, pool
+from dra_testing.driver.publisher_in_memory import DRIVER, PublisherInMemory, device, pool
 
 WITHHELD = {UNREGISTERED_KEY: "NoSchedule"}
 HOT = DeviceTaint("example.com/hot", "NoExecute")
@@ -14,7 +14,7 @@ HOT = DeviceTaint("example.com/hot", "NoExecute")
 
 @pytest.fixture
 def harness():
-    made = PublisherHarness()
+    made = PublisherInMemory()
     made.publish(pool("a", "used", "free"), pool("b", "idle"))
     made.allocated = {DeviceId(DRIVER, "a", "used")}
     made.publisher.limit_to_devices_in_use(True)
