@@ -12,7 +12,6 @@ from dra_testing.operator.kopf_replica import (
     WAYS,
     HandlersHarness,
     Replica,
-    running_cluster,
 )
 from dra_testing.operator.operator_process import USER
 from dra_testing.programs.metric_values import scraped
@@ -55,12 +54,6 @@ def report(namespace, deployments, **_):
 each_way = pytest.mark.parametrize(
     ("way", "login"), [("flag", ""), ("embedded", LOGIN)], ids=["flag", "own-login"]
 )
-
-
-@pytest.fixture(scope="module")
-def cluster(pytestconfig):
-    with running_cluster(pytestconfig) as made:
-        yield made
 
 
 @pytest.fixture

@@ -13,25 +13,11 @@ from dra_testing.operator.kopf_replica import (
     LEASE,
     PAGE,
     WAYS,
-    HandlersHarness,
     Replica,
-    running_cluster,
 )
 from testcluster.polling import wait_for
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster, pytest.mark.slow]
-
-
-@pytest.fixture(scope="module")
-def cluster(pytestconfig):
-    with running_cluster(pytestconfig) as made:
-        yield made
-
-
-@pytest.fixture
-def harness(cluster, tmp_path):
-    with contextlib.closing(HandlersHarness(cluster, tmp_path)) as made:
-        yield made
 
 
 def working(

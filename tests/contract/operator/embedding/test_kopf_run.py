@@ -17,25 +17,12 @@ from dra_testing.operator.kopf_replica import (
     WAYS,
     HandlersHarness,
     Replica,
-    running_cluster,
     settings,
 )
 from dra_testing.programs.program import plain_environment
 from testcluster.polling import wait_for
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster]
-
-
-@pytest.fixture(scope="module")
-def cluster(pytestconfig):
-    with running_cluster(pytestconfig) as made:
-        yield made
-
-
-@pytest.fixture
-def harness(cluster, tmp_path):
-    with contextlib.closing(HandlersHarness(cluster, tmp_path)) as made:
-        yield made
 
 
 def test_the_handler_of_the_page_runs_beside_the_operator(harness):
