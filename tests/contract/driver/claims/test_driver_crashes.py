@@ -57,6 +57,16 @@ def traced(driver: Program, program: Sequence[str]) -> Iterator[None]:
             tracer.kill()
 
 
+def has_died(node: Node, driver: Program) -> bool:
+    """Waits until the driver answers or has ended. A killed process takes a moment to end."""
+
+    def is_settled():
+        return driver.process.poll() is not None or node.harness.kubelet().info(timeout=1.0)
+
+    wait_for("the driver answers or ends", is_settled, forgiving=(grpc.RpcError,))
+    return driver.process.poll() is not None
+
+
 def points(trace: Path, name: str) -> list[Point]:
     """A share of the calls in a trace. Calls with the same number in several threads are one."""
     counts: dict[tuple[str, str], int] = {}
@@ -90,7 +100,7 @@ def test_after_a_crash_each_device_has_one_claim(node: Node, verb: str, count: i
     node.harness.kubelet().unprepare(*claims)
     for point in points(trace, f"{verb} {count}"):
         call(*killing(point))
-        if driver.process.poll() is not None:
+        if has_died(node, driver):
             driver = node.start()
         for pair in zip(rivals, claims, strict=True):
             check(node, pair, point)
