@@ -229,8 +229,13 @@ def test_twenty_pods_move_without_exceeding_their_budget(admin: Admin) -> None:
 @pytest.mark.any_cluster
 def test_a_dry_run_changes_nothing_and_a_drain_can_be_cancelled(admin: Admin) -> None:
     pods = admin.deploy(4)
-    printed = admin.dra("drain", "--node=node-1", "--dry-run")
-    assert f"would drain {GPUS} devices with 4 pods" in printed
+
+    def dry_run() -> str:
+        printed = admin.dra("drain", "--node=node-1", "--dry-run")
+        assert f"would drain {GPUS} devices with 4 pods" in printed
+        return printed
+
+    printed = wait_for("the operator has seen the new pods", dry_run)
     assert all(f"{name}: would be evicted" in printed for name in pods)
     assert "All 4 evicted pods would find other devices." in printed
     assert "without a controller" not in printed
