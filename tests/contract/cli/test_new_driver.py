@@ -212,6 +212,8 @@ def test_it_refuses_and_writes_nothing(arguments, error, tmp_path, monkeypatch):
 def test_the_project_and_the_driver_of_the_readme_pass_mypy(project):
     readme = (REPOSITORY / "README.md").read_text().partition("```python\n")[2].partition("```")[0]
     (project / "readme.py").write_text(readme)
+    with next(project.glob("*/driver.py")).open("a") as driver:  # the manual suggests this check
+        driver.write("\n\ndef check(driver: MyChipDriver) -> api.Driver:\n    return driver\n")
     rooms = ("core", "driver", "protos", "sandbox", "service")  # mypy follows no editable install
     folders = ":".join(str(REPOSITORY / room) for room in rooms)
     settings = f'mypy_path = "{folders}"\nfollow_imports = "silent"\n'
