@@ -73,6 +73,32 @@ def test_a_second_kopf_set_up_as_on_the_page_leaves_the_finalizer_of_the_first(h
         )
 
 
+ON_DELETE = """
+@kopf.on.delete("resourceclaims")
+def deleted(name, **_):
+    print(f"deleted claim {name}")
+"""
+
+
+def test_handlers_that_move_to_a_separate_program_continue_where_they_left_off(harness):
+    with Replica(harness, HANDLER + ON_DELETE, WAYS["flag"], name="before") as before:
+        harness.create_claim("kept")
+        gone = harness.create_claim("gone")
+        harness.wait_labelled("kept")
+        harness.wait_labelled("gone")
+        assert before.stop(LONG) == 0
+    with harness.operator() as operator:
+        operator.wait_ready()
+        harness.cluster.api("DELETE", gone)
+        with Replica(harness, HANDLER + ON_DELETE, WAYS["plain"], name="after") as after:
+            after.wait_printed("deleted claim gone")
+            wait_for("it is gone", lambda: harness.cluster.client.call("GET", gone).code == 404)
+            harness.create_claim("new")
+            harness.wait_labelled("new")
+    assert after.count("new claim kept") == 0
+    assert harness.read_claim("kept")["metadata"]["finalizers"]
+
+
 FAILS_TO_START = """
 import os
 @kopf.on.startup()
