@@ -16,9 +16,13 @@ spec:
           expr: >-
             max by (UUID, pci_bus_id, hostname, Hostname, err_code) (DCGM_FI_DEV_XID_ERRORS)
             != on (UUID) group_left () last_over_time(gpu:last_xid[1h])
+        # A scrape can end between these two rules, so the old Xid is kept until the first rule has seen the change.
         # The exporter may have no such series until the first Xid.
         - record: gpu:last_xid
-          expr: max by (UUID) (DCGM_FI_DEV_XID_ERRORS) or max by (UUID) (DCGM_FI_DEV_GPU_TEMP) * 0
+          expr: >-
+            (max by (UUID) (last_over_time(gpu:last_xid[1h])) and on (UUID) DCGM_FI_DEV_XID_ERRORS unless on (UUID) gpu:new_xid)
+            or max by (UUID) (DCGM_FI_DEV_XID_ERRORS)
+            or max by (UUID) (DCGM_FI_DEV_GPU_TEMP) * 0
         # A restarted DCGM reads Xids 79, 119 and 120 from the kernel's log again, and only the count knows their age. So
         # where Xids are counted, the gauge is not used for these three. They are kept while the exporter is away, so that
         # their alert does not begin anew after a pause.

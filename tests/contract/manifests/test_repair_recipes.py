@@ -57,6 +57,19 @@ def rule_case(
     }
 
 
+def read_rules():
+    return yaml.safe_load((RECIPES / "nvidia-alerts" / "rule.yaml").read_text())["spec"]
+
+
+def check_rules(folder, rules, cases):
+    (folder / "rules.yaml").write_text(json.dumps(rules).replace("86400", "1800"))  # a short day
+    tests = {"rule_files": ["rules.yaml"], "evaluation_interval": "15s", "tests": cases}
+    (folder / "tests.yaml").write_text(json.dumps(tests))
+    command = [find_promtool(folder), "test", "rules", folder / "tests.yaml"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 @pytest.mark.slow
 def test_the_rule_tells_reset_reboot_replacement_and_blindness_apart(tmp_path):
     def xid(number, uuid="a"):
@@ -137,13 +150,23 @@ def test_the_rule_tells_reset_reboot_replacement_and_blindness_apart(tmp_path):
             "on one card", [action(0), other], "Unmonitored//none", among=blind_to("recovery")
         ),
     ]
-    rules = yaml.safe_load((RECIPES / "nvidia-alerts" / "rule.yaml").read_text())["spec"]
-    (tmp_path / "rules.yaml").write_text(json.dumps(rules).replace("86400", "1800"))  # a short day
-    tests = {"rule_files": ["rules.yaml"], "evaluation_interval": "15s", "tests": cases}
-    (tmp_path / "tests.yaml").write_text(json.dumps(tests))
-    command = [find_promtool(tmp_path), "test", "rules", tmp_path / "tests.yaml"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+    check_rules(tmp_path, read_rules(), cases)
+
+
+@pytest.mark.slow
+def test_an_xid_that_is_scraped_between_the_first_two_rules_is_not_lost(tmp_path):
+    rules = read_rules()
+    first = rules["groups"][0]["rules"][0]
+    # The first rule now sees each sample one evaluation later than the second.
+    first["expr"] = first["expr"].replace("XID_ERRORS", "XID_ERRORS offset 15s")
+    first_xid = series("FI_DEV_XID_ERRORS", "_x16 48x4", err_code=48)
+    old = series("FI_DEV_XID_ERRORS", "43x15 stale", err_code=43)
+    cases = [
+        rule_case("the first Xid", [first_xid], "Xid/reset/a"),
+        rule_case("after another Xid", [old, first_xid], "Xid/reset/a"),
+        rule_case("it counts once", [series("FI_DEV_XID_ERRORS", "_x2 48x18", err_code=48)]),
+    ]
+    check_rules(tmp_path, rules, cases)
 
 
 def test_the_values_make_the_driver_ignore_what_is_harmless():
@@ -191,7 +214,7 @@ def exporter(cards, xids, counters):
 
 def prometheus_command(folder, target, port):
     """With the recipe's rule and shorter times."""
-    rules = yaml.safe_load((RECIPES / "nvidia-alerts" / "rule.yaml").read_text())["spec"]
+    rules = read_rules()
     (folder / "rules.yaml").write_text(
         json.dumps(rules).replace("15s", "1s").replace("2m]", "30s]")
     )
