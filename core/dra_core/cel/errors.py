@@ -115,7 +115,22 @@ class Aborted(EvaluationFailed):
 class CostExceeded(Aborted): ...
 
 
+class SizeExceeded(CostExceeded):
+    """Raised before a value would take too much memory. Kubernetes has no such limit."""
+
+    def __init__(self, what: str, limit: int) -> None:
+        super().__init__(above_own_limit(what, limit))
+
+
 class DeadlineExceeded(Aborted): ...
+
+
+def above_own_limit(what: str, limit: int | str) -> str:
+    """Returns the message for a size that only dragoman limits."""
+    return (
+        f"{what}, which exceeds dragoman's limit of {limit}, although Kubernetes may accept it; "
+        "make it smaller"
+    )
 
 
 def no_such_overload(function: str = "") -> EvalError:

@@ -13,7 +13,7 @@ from dra_core.cel.celtypes import DYN, Kind, Type
 from dra_core.cel.check.overloads import bind_overload
 from dra_core.cel.errors import CompileError, EvalError, EvaluationFailed, Issue
 from dra_core.cel.library import conversions
-from dra_core.cel.library.regexps import compiled
+from dra_core.cel.library.regexps import PatternTooLarge, compiled
 from dra_core.cel.library.text_format import Clause, clauses, wrong_kind
 from dra_core.cel.syntax.tree import Call, Checked, Const, ListNode, MapNode, Node, children
 
@@ -62,6 +62,8 @@ def _pattern(node: Call) -> Iterator[tuple[int, str]]:
         return
     try:
         compiled(node.args[0].value)
+    except PatternTooLarge as error:
+        yield node.args[0].id, error.text
     except EvaluationFailed:
         yield node.args[0].id, "invalid matches argument"
 

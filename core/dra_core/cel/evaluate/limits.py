@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from dra_core.cel.errors import CostExceeded, DeadlineExceeded
+from dra_core.cel.errors import DeadlineExceeded, SizeExceeded
 
 #: The most cost units of one evaluation. An API server also rejects expressions whose estimate is
 #: higher.
@@ -52,10 +52,10 @@ class Deadline:
             self.count_items(len(value) // _CHARACTERS)
 
     def count_items(self, items: int) -> None:
-        """Counts copied list items. Raises ``CostExceeded`` above a total of ``MAX_COPIED``."""
+        """Counts copied list items. Raises ``SizeExceeded`` above a total of ``MAX_COPIED``."""
         self._copied += items
         if self._copied > MAX_COPIED:
-            raise CostExceeded(f"actual cost limit exceeded: {self._copied} items were copied")
+            raise SizeExceeded(f"{self._copied} items were copied", MAX_COPIED)
 
     def check(self) -> None:
         if self._now is not None and self._now() > self._until:

@@ -14,6 +14,7 @@ from typing import ClassVar, Final
 from dra_core.cel import celtypes
 from dra_core.cel.celtypes import BOOL, CIDR, INT, IP, STRING, Type
 from dra_core.cel.errors import EvalError
+from dra_core.cel.library.bounds import check_parsed
 from dra_core.cel.library.signatures import Overload, accepts, member
 from dra_core.cel.values import register_equality
 
@@ -61,6 +62,7 @@ def _python(value: IpValue) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
 
 def parse_ip(text: str) -> IpValue:
     """Parses an IPv4 or IPv6 address. Raises ``EvalError`` if the text is invalid."""
+    check_parsed(text)
     try:
         address = ipaddress.ip_address(text)
     except ValueError as error:

@@ -124,7 +124,9 @@ ESCAPES: Final = {
 
 
 def quoted(text: str) -> str:
-    return f'"{"".join(map(_character, text))}"'
+    # A list of all characters would take 80 bytes for each.
+    escapes = {ord(character): _character(character) for character in set(text)}
+    return f'"{text.translate(escapes)}"'
 
 
 def _character(character: str) -> str:

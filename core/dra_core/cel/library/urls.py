@@ -15,6 +15,7 @@ from dra_core.cel import celtypes
 from dra_core.cel.celtypes import BOOL, STRING, URL, Type, list_of, map_of
 from dra_core.cel.errors import EvalError
 from dra_core.cel.library import url_syntax
+from dra_core.cel.library.bounds import check_parsed
 from dra_core.cel.library.signatures import Overload, accepts, member
 from dra_core.cel.library.url_syntax import BadUrl, Url, shown
 from dra_core.cel.values import Map, register_equality
@@ -35,6 +36,7 @@ class UrlValue:
 
 def parse_request(text: str) -> Url:
     """Parses a URL like Go's ``ParseRequestURI``: ``#`` is not special. Raises ``BadUrl``."""
+    check_parsed(text)
     return url_syntax.parse(_bytes(text), absolute=True)
 
 

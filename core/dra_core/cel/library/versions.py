@@ -6,6 +6,7 @@ from typing import Final
 
 from dra_core.cel.celtypes import BOOL, INT, SEMVER, STRING
 from dra_core.cel.errors import EvalError
+from dra_core.cel.library.bounds import check_parsed
 from dra_core.cel.library.signatures import Overload, accepts, member, ordering
 from dra_core.cel.library.strconv import wrapped
 from dra_core.cel.values import SemverValue, Value
@@ -21,6 +22,7 @@ def _parse(text: str, normalize: Value = False) -> SemverValue:
 
 
 def _read(text: str, normalize: Value = False) -> SemVer:
+    check_parsed(text)
     return SemVer.parse_normalized(text) if normalize else SemVer.parse(text)
 
 

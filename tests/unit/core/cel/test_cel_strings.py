@@ -165,7 +165,7 @@ def test_there_is_no_reverse() -> None:
 def test_long_results_are_rejected_before_they_are_made(
     function: str, args: tuple[Value, ...]
 ) -> None:
-    with pytest.raises(CostExceeded, match="cost limit exceeded"):
+    with pytest.raises(CostExceeded, match="dragoman's limit"):
         call(function, *args)
 
 
