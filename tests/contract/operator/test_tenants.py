@@ -1,16 +1,20 @@
 """Whatever pods and claims one user creates, the operator serves the others, within its memory."""
 
+import contextlib
+import os
+import signal
 import sys
 
 import pytest
 
 from dra_core.control import maintenance
 from dra_operator.cache.kopf_settings import FINALIZER
+from dra_testing.api.fault_proxy import FaultProxy, administrator
 from dra_testing.objects import large_objects
 from dra_testing.objects.large_objects import WIDE, compact
 from dra_testing.operator import attaching_processes
 from dra_testing.operator.attaching_processes import AttachingHarness, FabricProcess
-from dra_testing.operator.operator_process import DRIVER, NODE, EvictionHarness
+from dra_testing.operator.operator_process import DRIVER, NODE, EvictionHarness, Operator
 from dra_testing.programs import process_figures
 from testcluster import fixtures
 from testcluster.api import METADATA
@@ -154,6 +158,34 @@ def test_the_others_are_served_also_after_a_restart(create, tenant, start_operat
         serve_another_tenant(tenant.cluster, tmp_path)
         assert process_figures.peak(operator.pid) < MEMORY_MIB
         assert not [item for item in operator.records() if item.get("level") == "error"]
+
+
+@pytest.mark.any_cluster
+def test_a_backlog_of_large_events_takes_little_memory(tenant, tmp_path):
+    """The proxy enlarges the events, because it is faster than an API server that stores them."""
+    cluster = tenant.cluster
+    long_name = compact(WIDE + "x" * 1_400_000)
+    owners = [large_objects.owner(name="MARK")]
+    flags = "--mode=evict", "--no-leader-election"
+    with (
+        contextlib.closing(FaultProxy(administrator(cluster), tmp_path)) as proxy,
+        Operator(cluster, tmp_path / "log", *flags, account=proxy.kubeconfig) as operator,
+    ):
+        proxy.rewrite = lambda line: line.replace(b'"MARK"', long_name)
+        operator.wait_synced()
+        before = process_figures.memory(operator.pid)
+        os.kill(operator.pid, signal.SIGSTOP)
+        try:
+            for number in range(50):
+                tenant.create(large_objects.claim(f"c{number}", ownerReferences=owners))
+                tenant.create(large_objects.pod(f"p{number}", ["c0"], NODE, ownerReferences=owners))
+        finally:
+            os.kill(operator.pid, signal.SIGCONT)
+
+        tenant.pod_with("dev-0", "victim")
+        tenant.rule("broken")
+        wait_for("the eviction", lambda: "victim" not in tenant.remaining(), 60)
+        assert process_figures.peak(operator.pid) - before < 200
 
 
 @pytest.mark.any_cluster
