@@ -7,9 +7,11 @@ import sys
 
 import pytest
 
+from dra_testing.api.fault_proxy import FaultProxy
 from dra_testing.operator.operator_process import Operator
 from dra_testing.programs import process_figures
 from testcluster import kubeconfig
+from testcluster.polling import wait_for
 
 pytestmark = [
     pytest.mark.slow,
@@ -17,6 +19,7 @@ pytestmark = [
 ]
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
+CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 TOTAL_BYTES = 200 * 10**6
 #: A slow handler may fall behind by so many bytes.
 BATCH_BYTES = 4 * 10**6
@@ -56,6 +59,13 @@ def created(name, **_):
 @kopf.on.event("configmaps")
 async def block(**_):
     time.sleep(0.1)
+"""
+OF_A_LATER_CRD = """
+import kopf, structlog
+
+@kopf.on.event("example.com", "laters")
+async def later(**_):
+    structlog.get_logger().info("seen a later kind")
 """
 OWN_LOGIN = """
 @kopf.on.login()
@@ -144,3 +154,38 @@ def test_a_burst_of_small_changes_does_not_repeat_on_create(embedded_api, tmp_pa
             os.kill(operator.pid, signal.SIGCONT)
         operator.wait_for(last, timeout=120)
         assert [item["map"] for item in operator.events("created")] == ["new"]
+
+
+def crd(kind, description=""):
+    plural = f"{kind.lower()}s"
+    schema = {"openAPIV3Schema": {"type": "object", "description": description}}
+    spec = {
+        "group": "example.com",
+        "scope": "Cluster",
+        "names": {"kind": kind, "plural": plural},
+        "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
+    }
+    return {"metadata": {"name": f"{plural}.example.com"}, "spec": spec}
+
+
+def test_large_crds_add_little_memory_and_a_later_one_starts_its_handler(embedded_api, tmp_path):
+    """The proxy enlarges the CRDs to 60 MB in all, as those of a cloud provider are."""
+    for number in range(100):
+        embedded_api.ok("POST", CRDS, crd(f"Kind{number}", "MARK"))
+    handlers = tmp_path / "handlers.py"
+    handlers.write_text(OF_A_LATER_CRD)
+    flags = ("--mode=observe", "--no-leader-election", f"--handlers={handlers}")
+    account = kubeconfig.write(tmp_path / "config", embedded_api.url)
+    with contextlib.closing(FaultProxy(account, tmp_path)) as proxy:
+        proxy.rewrite = lambda answer: answer.replace(b"MARK", b"x" * 600_000)
+
+        def watches_crds():
+            return any(call.watch and call.path == CRDS for call in list(proxy.calls))
+
+        with Operator(None, tmp_path / "log", *flags, account=proxy.kubeconfig) as operator:
+            wait_for("kopf has listed the CRDs", watches_crds, 60)
+            embedded_api.ok("POST", CRDS, crd("Later"))
+            embedded_api.ok("POST", "/apis/example.com/v1/laters", {"metadata": {"name": "a"}})
+
+            operator.wait_for("seen a later kind", timeout=60)
+            assert process_figures.peak(operator.pid) < 160

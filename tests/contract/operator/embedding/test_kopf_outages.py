@@ -5,6 +5,7 @@ import contextlib
 import pytest
 
 from dra_testing.api.fault_proxy import FaultProxy, administrator
+from dra_testing.objects import builders
 from dra_testing.operator.faulty_operator import LONG
 from dra_testing.operator.kopf_replica import (
     HANDLER,
@@ -265,3 +266,33 @@ def test_a_rejected_write_is_given_up_as_the_users_settings_say(harness, proxy):
         assert replica.stop(LONG) == 0
     assert refused.used == 2
     assert not replica.events(CANNOT_WATCH)
+
+
+#: Parameters that an API server stores as they were sent.
+ODD_PARAMETERS = {
+    "invalid UTF-8": b'"caf\xe9"',
+    "too deep to parse": b"[" * 9000 + b"]" * 9000,
+    "too deep to copy": b"[" * 700 + b"]" * 700,
+}
+
+
+@pytest.mark.any_cluster
+@pytest.mark.slow
+@pytest.mark.parametrize("case", ODD_PARAMETERS)
+def test_a_claim_that_kopf_cannot_read_stops_no_handler_and_no_eviction(harness, proxy, case):
+    proxy.rewrite = lambda line: line.replace(b'"MARK"', ODD_PARAMETERS[case])
+    odd = builders.claim("odd", builders.request("r", "any"))
+    opaque = {"driver": "gpu.example.com", "parameters": {"note": "MARK"}}
+    odd["spec"]["devices"]["config"] = [{"opaque": opaque}]
+    with Replica(harness, HANDLER, WAYS["flag"], KUBECONFIG=str(proxy.kubeconfig)) as replica:
+        harness.create_claim("before")
+        harness.wait_labelled("before")
+
+        harness.create(odd)
+
+        harness.create_claim("after")
+        harness.wait_labelled("after")
+        harness.pod_with("dev-0", "victim")
+        harness.rule("broken")
+        wait_for("the pod is evicted", lambda: not harness.remaining(), LONG)
+        assert replica.stop(LONG) == 0

@@ -1,8 +1,12 @@
 """What the operator relies on in kopf, though it is no part of kopf's interface."""
 
-from unittest.mock import Mock
+import asyncio
+from unittest.mock import AsyncMock, MagicMock, Mock
 
+import kopf
 import pytest
+from kopf._cogs.clients import scanning
+from kopf._core.reactor import observation
 
 from dra_operator.cache import kopf_settings
 from dra_service.process import retries
@@ -72,3 +76,21 @@ def test_its_warning_of_missing_resources_has_the_words_that_the_operator_filter
     simulation.pods = []
     simulation.run_until_watching()
     assert any(kopf_settings.UNRESOLVED in str(record.msg) for record in caplog.records)
+
+
+@pytest.mark.parametrize(("event_type", "is_ignored"), [(None, True), ("ADDED", False)])
+def test_it_ignores_listed_crds_so_the_handlers_need_not_get_them(
+    monkeypatch, event_type, is_ignored
+):
+    scan = AsyncMock(return_value=[])
+    monkeypatch.setattr(scanning, "scan_resources", scan)
+    insights = MagicMock(backbone=AsyncMock())
+    processing = observation.process_discovered_resource_event(
+        raw_event={"type": event_type, "object": {"spec": {"group": "a.test"}}},
+        settings=kopf_settings.settings(),
+        registry=kopf.OperatorRegistry(),
+        insights=insights,
+    )
+    asyncio.run(processing)
+    assert scan.called != is_ignored
+    assert bool(insights.mock_calls) != is_ignored

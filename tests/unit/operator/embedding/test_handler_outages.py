@@ -1,6 +1,7 @@
 """A user's kopf handlers start or resume when their API returns. kopf runs in a thread."""
 
 import asyncio
+import json
 import logging
 from concurrent.futures import Future, ThreadPoolExecutor
 from types import SimpleNamespace
@@ -36,6 +37,8 @@ ERRORS = {
     "hang up": aiohttp.ServerDisconnectedError,
     "silence": TimeoutError,
 }
+#: Watch events that an API server can send, and that kopf cannot parse.
+UNREADABLE = {"invalid UTF-8": b'"secret caf\xe9"', "deep JSON": b"[" * 90_000 + b"]" * 90_000}
 
 
 def group(name, *versions):
@@ -77,6 +80,8 @@ class Simulation:
         path = await self._receive(url, "?watch")
         if self.faults.get(path) == "error event":
             yield {"type": "ERROR", "object": {"code": 500}}
+        if line := UNREADABLE.get(self.faults.get(path)):
+            yield json.loads(line.decode())
         yield {"type": "ADDED", "object": {"metadata": {"name": "added", "uid": path}}}
         await asyncio.Event().wait()
 
@@ -153,6 +158,8 @@ def simulation(monkeypatch):
         ("/things", 503),
         ("/things?watch", 404),
         ("/things?watch", "error event"),
+        ("/things?watch", "invalid UTF-8"),
+        ("/things?watch", "deep JSON"),
     ],
 )
 def test_a_handler_starts_when_its_api_returns_and_delays_no_other(simulation, suffix, fault):
@@ -191,6 +198,16 @@ def test_a_forbidden_watch_is_logged_once_and_so_is_its_return(simulation):
     simulation.until(lambda: FIRST in simulation.handled)
     logged = [entry["event"] for entry in simulation.logs if entry["event"].startswith("handlers")]
     assert logged == ["handlers cannot watch a resource", "handlers watch the resource again"]
+
+
+def test_an_unreadable_event_is_logged_with_advice_and_without_its_content(simulation):
+    path = f"{FIRST}/things?watch"
+    simulation.faults[path] = "invalid UTF-8"
+    simulation.start()
+    simulation.until_repeated(path)
+    entry = next(entry for entry in simulation.logs if "advice" in entry)
+    assert "delete the object that has invalid UTF-8" in entry["advice"]
+    assert "secret" not in str(simulation.logs)
 
 
 def test_handlers_wait_for_the_api_of_an_index(simulation):
