@@ -21,7 +21,7 @@ class ApiFacts:
     gates are unknown. ``clocks`` maps each node to the seconds that it is ahead of the API server.
     """
 
-    minor: int  # 37 for Kubernetes 1.37
+    minor: int  # 37 for a server that is, or emulates, Kubernetes 1.37
     versions: tuple[str, ...]
     gates: Mapping[str, bool] | None = None
     clocks: Mapping[str, float] = empty_map()
