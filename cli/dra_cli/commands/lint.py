@@ -9,7 +9,7 @@ import click
 
 from dra_cli import terminal
 from dra_cli.inputs import device_sets, options, repository
-from dra_cli.inputs.documents import STANDARD_INPUT
+from dra_cli.inputs.documents import STANDARD_INPUT, described_inputs
 from dra_cli.inputs.servers import server_options, target_server
 from dra_cli.lint import variables
 from dra_cli.lint.findings import Target, find, is_checked
@@ -119,8 +119,7 @@ def lint(
 
     loaded = repository.read(names, note, exclude)
     documents = loaded.documents
-    for reason, left_out in loaded.left_out.items():
-        terminal.notice(f"{listed(left_out, 1)}: {reason}")
+    _name_unchecked_files(loaded)
     if loaded.is_empty and not unreadable:
         where = ", ".join(STANDARD_INPUT if name == "-" else name for name in names)
         note(InvalidValue(f"{where}: no objects to check"))
@@ -157,6 +156,16 @@ def lint(
     failing = {"error", "warning"} if strict else {"error"}
     has_failed = any(finding.level in failing for finding in findings)
     return 2 if unreadable else int(has_failed)
+
+
+def _name_unchecked_files(loaded: repository.Repository) -> None:
+    for reason, left_out in loaded.left_out.items():
+        terminal.notice(f"{listed(left_out, 1)}: {reason}")
+    if described := described_inputs():
+        terminal.notice(
+            f"{listed(described, 1)}: the output of kubectl describe cannot be checked; "
+            "use: kubectl get -o yaml"
+        )
 
 
 def _enabled_versions(settings: Sequence[str]) -> set[str]:

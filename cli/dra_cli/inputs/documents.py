@@ -6,6 +6,7 @@ An error in one file or document does not prevent reading the others.
 from __future__ import annotations
 
 import os
+import re
 import stat
 import sys
 from collections.abc import Callable, Iterator, Sequence
@@ -27,6 +28,7 @@ __all__ = [
     "STANDARD_INPUT",
     "Document",
     "ErrorHandler",
+    "described_inputs",
     "load",
     "read_again",
     "standard_input",
@@ -38,6 +40,12 @@ _SUFFIXES: Final = (".yaml", ".yml", ".json")
 _TOOL_FOLDERS: Final = (".git", ".devcontainer", ".vscode", "node_modules")
 #: The key of the command's inputs in the ``meta`` of click's context.
 _INPUTS: Final = f"{__name__}.inputs"
+#: The first two lines that ``kubectl describe`` prints for an object, with their aligned values.
+_DESCRIBED: Final = re.compile(
+    r"^Name: {2,}\S+\r?\n(Namespace|Labels|Roles|API Version):", re.MULTILINE
+)
+#: Those lines are sought in this many characters, since a copy may begin with the command.
+_BEGINNING: Final = 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +54,12 @@ class _Input:
 
     name: str
     content: Path | str | InvalidValue
+    #: Whether it is the output of ``kubectl describe``.
+    is_described: bool
+
+
+def _is_described(content: str | InvalidValue) -> bool:
+    return isinstance(content, str) and bool(_DESCRIBED.search(content, 0, _BEGINNING))
 
 
 def _print_duplicate(file: str, duplicate: DuplicateKey) -> None:
@@ -72,7 +86,7 @@ def load(
         # Show no progress while waiting for input. It would garble the user's typing, or a prompt
         # from an earlier program in the pipeline.
         content = reader.decode(standard_input())
-        _inputs().append(_Input(STANDARD_INPUT, content))
+        _inputs().append(_Input(STANDARD_INPUT, content, _is_described(content)))
         with terminal.progress(f"reading {STANDARD_INPUT}"):
             documents = reader.parse(STANDARD_INPUT, content, report, warn)
         yield from nulls.drop_from_all(documents)
@@ -97,6 +111,11 @@ def _inputs() -> list[_Input]:
 def were_read() -> bool:
     """Returns whether the running command has loaded any file."""
     return bool(_inputs())
+
+
+def described_inputs() -> list[str]:
+    """Returns the names of the loaded files that hold the output of ``kubectl describe``."""
+    return [item.name for item in _inputs() if item.is_described]
 
 
 def read_again() -> Iterator[Document]:
@@ -163,7 +182,8 @@ def _read_file(
     try:
         with terminal.progress(f"reading {name}"), path.open("rb") as file:
             content = reader.decode(file)
-            _inputs().append(_Input(name, content if _is_special(path) else path))
+            kept = content if _is_special(path) else path
+            _inputs().append(_Input(name, kept, _is_described(content)))
             documents = reader.parse(name, content, report, warn, mixed=mixed)
     except OSError as error:
         report(InvalidValue(f"{name}: {error.strerror}"))
