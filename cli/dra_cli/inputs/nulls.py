@@ -20,9 +20,13 @@ from dra_service.manifests.reader import Document
 _OFTEN_NULL: Final = (
     "lastProbeTime", "eventTime", "firstTimestamp", "lastTimestamp", "restartedAt", "gates",
 )  # fmt: skip
-#: Finds any other null in JSON. A large dump usually has none, and then needs no further look.
+#: Finds any other null field in JSON. A large dump usually has none, and then needs no further
+#: look. The pattern begins with plain text, which is by far the quickest to search for.
 _UNEXPECTED_NULL: Final = re.compile(
-    "null" + "".join(f'(?<!"{name}":null)(?<!"{name}": null)' for name in _OFTEN_NULL)
+    "null"
+    r"(?<=[:\s]null)(?=\s*[,}])"  # not a word in a string, as in /dev/null
+    r'(?<![^\\]\\":null)(?<![^\\]\\": null)'  # not JSON in a string, as in an annotation
+    + "".join(f'(?<!"{name}":null)(?<!"{name}": null)' for name in _OFTEN_NULL)
 )
 
 
