@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import textwrap
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -11,6 +12,9 @@ from typing import Any, Final
 _LINES: Final = 40
 _EXCEPTIONS: Final = 5
 
+#: An exception and its causes, as the log has them: the outermost one first.
+_Chain = Sequence[Mapping[str, Any]]
+
 
 @dataclass(slots=True)
 class _Raised:
@@ -18,7 +22,8 @@ class _Raised:
 
     record: str
     traceback: str
-    #: The type and text of the exception when it was last raised.
+    #: The type and text of the exception when it was first raised, and when it was last raised.
+    first: str
     last: str = ""
     count: int = 0
 
@@ -26,7 +31,7 @@ class _Raised:
         text = f"{self.record}\n{self.traceback}"
         if self.count > 1:
             text += f"\nThis exception was raised {self.count} times."
-        if not self.traceback.endswith(self.last):
+        if self.last != self.first:
             text += f" The last time, it was {self.last}"
         return text
 
@@ -42,10 +47,11 @@ def readable(log: str) -> str:
         try:
             record = json.loads(line)
             chain = record.pop("exception")
-            place = tuple((item["exc_type"], *_frames(item)) for item in chain)
-            last = _summary(chain[0])
+            place = _place(chain)
+            last = _with_members(chain[0])
             if place not in exceptions:
-                exceptions[place] = _Raised(json.dumps(record), "\n".join(_traceback(chain)))
+                traceback = "\n".join(_traceback(chain))
+                exceptions[place] = _Raised(json.dumps(record), traceback, first=last)
         except (AttributeError, LookupError, TypeError, ValueError):
             lines.append(line)  # it has no exception, or not in the form of dragoman's logs
             continue
@@ -55,12 +61,30 @@ def readable(log: str) -> str:
     return "\n".join(shown)
 
 
-def _traceback(chain: Sequence[Mapping[str, Any]]) -> Iterator[str]:
-    """Yields the lines for an exception and its causes. The log has the outermost one first."""
+def _place(chain: _Chain) -> tuple[object, ...]:
+    """Returns a value that is equal for exceptions of the same types from the same lines."""
+    return tuple(
+        (exception["exc_type"], *_frames(exception), frozenset(_members(exception)))
+        for exception in chain
+    )
+
+
+def _members(exception: Mapping[str, Any]) -> dict[object, _Chain]:
+    """Returns the members of an ExceptionGroup, by place. Tasks that fail alike count once."""
+    members: dict[object, _Chain] = {}
+    for chain in exception.get("exceptions") or ():
+        members.setdefault(_place(chain), chain)
+    return members
+
+
+def _traceback(chain: _Chain) -> Iterator[str]:
+    """Yields the lines for an exception, its causes, and the members of a group."""
     for position, exception in reversed(list(enumerate(chain))):
         yield "Traceback (most recent call last):"
         yield from _frames(exception)
         yield _summary(exception)
+        for member in _members(exception).values():
+            yield textwrap.indent("\n".join(_traceback(member)), "  | ")
         if position and exception.get("is_cause"):
             yield "\nThe above exception was the direct cause of the following exception:\n"
         elif position:
@@ -70,6 +94,12 @@ def _traceback(chain: Sequence[Mapping[str, Any]]) -> Iterator[str]:
 def _frames(exception: Mapping[str, Any]) -> Iterator[str]:
     for frame in exception["frames"]:
         yield f'  File "{frame["filename"]}", line {frame["lineno"]}, in {frame["name"]}'
+
+
+def _with_members(exception: Mapping[str, Any]) -> str:
+    """Returns the summary of an exception, followed by those of its members."""
+    members = (_with_members(chain[0]) for chain in _members(exception).values())
+    return "; ".join([_summary(exception), *members])
 
 
 def _summary(exception: Mapping[str, Any]) -> str:

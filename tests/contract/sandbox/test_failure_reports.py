@@ -57,6 +57,23 @@ for slot in range(3):
 for number in range(50):
     structlog.get_logger().info("line", number=number)
 """
+#: Logs nested TaskGroups for each of its arguments. Three tasks fail with the argument's error.
+TASK_GROUPS = """
+import asyncio, builtins, sys, structlog
+from dra_service.process import logs
+logs.configure("info", "json")
+async def flash(kind, text):
+    raise getattr(builtins, kind)(text)
+async def together(*calls):
+    async with asyncio.TaskGroup() as group:
+        for call in calls:
+            group.create_task(call)
+for error in sys.argv[1:]:
+    try:
+        asyncio.run(together(together(*(flash(*error.split(": ")) for _ in range(3)))))
+    except Exception:
+        structlog.get_logger().exception("failed")
+"""
 
 
 @pytest.mark.slow
@@ -90,3 +107,23 @@ def test_causes_and_the_last_message_are_shown_however_long_the_log_is():
         "RuntimeError: no slot 0\n"
         "This exception was raised 3 times. The last time, it was RuntimeError: no slot 2"
     )
+
+
+def report_of_task_groups(*errors):
+    command = [sys.executable, "-c", TASK_GROUPS, *errors]
+    done = subprocess.run(command, capture_output=True, text=True, check=True)
+    if '"exceptions"' not in done.stderr:
+        pytest.skip("this version of structlog does not log the members of a group")
+    return log_excerpts.readable(done.stderr)
+
+
+def test_equal_members_of_an_exception_group_are_shown_once():
+    text = report_of_task_groups("OSError: no firmware", "OSError: no firmware")
+    assert text.count("in flash\n  |   | OSError: no firmware") == 1
+    assert text.endswith("This exception was raised 2 times.")
+
+
+def test_groups_with_other_members_are_shown_too():
+    text = report_of_task_groups("OSError: no firmware", "ValueError: bad slot", "OSError: busy")
+    assert "| ValueError: bad slot" in text
+    assert re.search("raised 2 times. The last time, it was .*OSError: busy", text)
