@@ -75,11 +75,17 @@ def inspect(*, folder: Path, cdi_dir: Path, driver_name: str | None, no_headers:
       # Read copies of a node's directories
       dra state inspect plugin --cdi-dir cdi --driver-name gpu.example.com
     """
+    from dra_driver.claims.inspection import State
+
+    claims = _open(folder, cdi_dir, driver_name).claims()
     rows = [("CLAIM", "UID", "STATE", "DEVICES")]
-    for claim in _open(folder, cdi_dir, driver_name).claims():
+    for claim in claims:
         devices = ", ".join(f"{d.pool}/{d.device}".lstrip("/") for d in claim.devices)
         rows.append((claim.name or "(unknown)", claim.uid, claim.state.value, devices))
     terminal.lines(terminal.table(rows[1:] if no_headers else rows))
+    for claim in claims:
+        if claim.state is State.UNFINISHED:
+            terminal.notice(f"{_title(claim)}: {claim.problem}")
 
 
 @state.command()

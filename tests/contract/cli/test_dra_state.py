@@ -142,6 +142,19 @@ def test_no_cdi_file_is_written_with_device_numbers_from_before_a_reboot(
     assert "the driver will prepare it again" in run("verify")[1][0]
 
 
+def test_a_failed_unprepare_is_said_to_be_repeated_by_the_kubelet(node: Node, run: Run) -> None:
+    claim = node.claim("plain-0")
+    node.start()
+    assert node.prepare(claim) == ""
+    assert "kubelet" not in str(run("inspect")[1])
+    (node.harness.folder / "busy").touch()
+
+    assert "busy" in node.unprepare(claim)
+
+    assert "the kubelet or the driver will unprepare the claim" in run("verify")[1][0]
+    assert "the kubelet or the driver" in str(run("inspect")[1])
+
+
 def test_two_claims_with_the_same_device_are_reported(node: Node, run: Run) -> None:
     first, second = node.claim("plain-0"), node.claim("plain-0")
     driver = node.start()
