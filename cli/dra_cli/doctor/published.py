@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View, writes
 from dra_core.allocation.allocator.devices import PublishedDevice
+from dra_core.allocation.explaining import host_sets
 from dra_core.allocation.placement import node_problems
 from dra_core.allocation.placement.nodes import allocatable_of, requests
 from dra_core.cel import CelError, compile_selector
@@ -202,7 +203,10 @@ def classes(view: View) -> Iterator[Finding]:
         else:
             if not selected:
                 text = f"selects none of {counted(len(devices), 'device')}"
-                yield Finding(Code.CLASS_EMPTY, subject, text)
+                advice = ""
+                if host_sets.absent_set(device_class, view.cluster.devices):
+                    advice = f"if a node should have such a device, {host_sets.ADVICE}"
+                yield Finding(Code.CLASS_EMPTY, subject, text, advice)
 
 
 def _missing_field_advice(device_class: DeviceClass, device: PublishedDevice) -> str:

@@ -4,25 +4,20 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import cache, partial
 from typing import Final
 
+from dra_cli.doctor import waiting_pods
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
-from dra_core.allocation.placement.nodes import pinned_nodes
+from dra_core.allocation.placement.extended_resources import backed_resources
+from dra_core.allocation.placement.nodes import offered, pinned_nodes
 from dra_core.cluster import driver_pods, rejections, repair_phases
 from dra_core.cluster.snapshot import key_of
 from dra_core.errors import listed
-from dra_core.wire import JSON, claim_from_json, to_v1
-from dra_core.wire.pods import (
-    claim_names,
-    created_at,
-    has_ended,
-    is_deleting,
-    is_pending,
-    node_of,
-    status_of,
-)
+from dra_core.wire import JSON
+from dra_core.wire.pods import created_at, has_ended, is_deleting, node_of, status_of
 from dra_core.workloads import workloads
 
 #: A CEL selector that requires one driver. Group 1 is the driver's name.
@@ -96,12 +91,13 @@ def awaited(view: View) -> Iterator[Finding]:
             match = _DRIVER.fullmatch(selector.expression or "")
             if match and match[1] not in publishing:
                 absent_driver_by_class[name] = match[1]
+    if not absent_driver_by_class:
+        return
+    from_plugin = cache(partial(_may_come_from_plugin, view))
     waiting: dict[str, set[str]] = defaultdict(set)
-    all_pods = view.cluster.objects.get("Pod", {}) if absent_driver_by_class else {}
-    for key, pod in all_pods.items():
-        if is_pending(pod) and not node_of(pod) and view.lasts([created_at(pod)]):
-            for name in absent_driver_by_class.keys() & _needed_classes(pod, view):
-                waiting[absent_driver_by_class[name]].add("/".join(key))
+    for pod in waiting_pods.unscheduled(view):
+        for name in absent_driver_by_class.keys() & _needed_classes(pod, view, from_plugin):
+            waiting[absent_driver_by_class[name]].add("/".join(key_of(pod)))
     in_use = {device.driver for device in view.cluster.devices.allocated()}
     # A driver without slices may still run: some unpublish the devices that are in use. One whose
     # Events report rejected devices runs too, and has its own finding.
@@ -115,9 +111,18 @@ def awaited(view: View) -> Iterator[Finding]:
         yield Finding(Code.DRIVER_NOWHERE, f"driver {driver}", text, advice)
 
 
-def _needed_classes(pod: JSON, view: View) -> Iterator[str]:
-    for name in claim_names(pod).values():
-        if claim := view.cluster.find("ResourceClaim", key_of(pod)[0], name):
-            for request in claim_from_json(to_v1(claim)).spec.devices.requests:
-                if request.exactly:
-                    yield request.exactly.device_class_name
+def _needed_classes(pod: JSON, view: View, from_plugin: Callable[[str], bool]) -> Iterator[str]:
+    """Yields the classes without whose devices the pod cannot run."""
+    for request in waiting_pods.unallocated_requests(pod, view):
+        if request.exactly:
+            yield request.exactly.device_class_name
+    for resource, device_class in backed_resources(pod, view.cluster.classes).items():
+        if not from_plugin(resource):
+            yield device_class.metadata.name
+
+
+def _may_come_from_plugin(view: View, resource: str) -> bool:
+    """Returns whether a node offers the extended resource itself, or the Nodes are not known."""
+    if not view.cluster.knows("Node"):
+        return True
+    return any(offered(node, resource) > 0 for node in view.cluster.nodes())

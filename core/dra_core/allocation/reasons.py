@@ -92,8 +92,8 @@ class Code(enum.StrEnum):
     #: The DeviceClass does not exist, or none has the extended resource.
     #: Fix: correct the name, or install the driver's class.
     CLASS_MISSING = "class-missing"
-    #: The API server drops, or has dropped, `extendedResourceName` of the DeviceClass.
-    #: Fix: use the claim that is printed, or apply the class again after an upgrade.
+    #: The DeviceClass lacks `extendedResourceName`: nobody has set it, or the API server drops it.
+    #: Fix: use a claim or, from Kubernetes 1.36 on, set the field.
     EXTENDED_RESOURCE_DROPPED = "extended-resource-dropped"
     #: The request is of a newer kind.
     #: Fix: update `dra`.

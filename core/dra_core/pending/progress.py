@@ -6,7 +6,6 @@ conditions) and prepared on the node.
 
 from __future__ import annotations
 
-import difflib
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -18,16 +17,22 @@ from dra_core.allocation.allocator.node_selectors import matches_node
 from dra_core.allocation.explaining import idle_nodes, pod_changes, shortages
 from dra_core.allocation.explaining.explanation import explain_claims
 from dra_core.allocation.explaining.trials import Trials
-from dra_core.allocation.placement.extended_resources import dropped_name
 from dra_core.allocation.placement.feasible_nodes import SchedulingContext, scheduling_context
-from dra_core.allocation.placement.nodes import allocatable_of, missing_labels, requests
+from dra_core.allocation.placement.nodes import missing_labels
 from dra_core.allocation.reasons import REMARKS, Code, Finding, cause_of
 from dra_core.cluster import refused_writes, terminating
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.control.eviction import pod_groups
 from dra_core.errors import counted, listed
 from dra_core.model.claims import Claim
-from dra_core.pending import dropped_fields, kueue, lost_devices, not_modelled, other_factors
+from dra_core.pending import (
+    dropped_fields,
+    kueue,
+    lost_devices,
+    not_modelled,
+    other_factors,
+    unoffered_resources,
+)
 from dra_core.pending.binding import explain_binding
 from dra_core.pending.starting import devices_of, explain_on_node, failed_container
 from dra_core.wire import JSON
@@ -214,7 +219,7 @@ def _explain_placement(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[
         yield _no_node(claims, anywhere, missing_labels(pod, cluster.nodes()))
         yield from other_factors.pauses(anywhere)
         yield from other_factors.device_plugins(pod, anywhere)
-        yield from _unknown_resources(pod, anywhere, cluster)
+        yield from unoffered_resources.explain(pod, anywhere, cluster)
         return
     context = claims.context(cluster) if claims.allocated else anywhere
     findings = [*claims.obstacles]
@@ -294,28 +299,6 @@ def _explain_devices(
 def _holds_on_any_node(finding: Finding) -> bool:
     """Returns whether the pod would not fit on a further node like those that have devices."""
     return finding.code in _EVERYWHERE or "mostOnOneNode" in finding.facts
-
-
-def _unknown_resources(
-    pod: JSON, context: SchedulingContext, cluster: ClusterSnapshot
-) -> Iterator[Finding]:
-    """Explains the pod's extended resources that neither a class nor a device plugin provides."""
-    provided = set(context.backed)
-    provided.update(*map(allocatable_of, cluster.nodes()))
-    provided.update(item.spec.extended_resource_name or "" for item in cluster.classes.values())
-    for name in sorted(name for name in requests(pod).keys() - provided if "/" in name):
-        if dropped := dropped_name(
-            name, pod, cluster.classes, drops=cluster.drops_extended_resources
-        ):
-            yield dropped
-            continue
-        if not cluster.whole and not cluster.knows("DeviceClass"):
-            yield unknown("DeviceClass", f"it cannot be told whether one provides {name}")
-            continue
-        similar = difflib.get_close_matches(name, provided, 1, cutoff=0.85)
-        hint = f"did you mean {similar[0]}?" if similar else "create such a class"
-        text = f"no DeviceClass has extendedResourceName {name}, and no device plugin offers it"
-        yield Finding(Code.CLASS_MISSING, f"{text}; {hint}", {"resource": name})
 
 
 def _quote_scheduler(pod: JSON) -> str:

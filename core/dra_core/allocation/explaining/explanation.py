@@ -13,7 +13,7 @@ from typing import Final
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.allocation.allocator.requests import Option, options
 from dra_core.allocation.allocator.search import TIMED_OUT
-from dra_core.allocation.explaining import pod_changes, scheduler_timeout, shortages
+from dra_core.allocation.explaining import host_sets, pod_changes, scheduler_timeout, shortages
 from dra_core.allocation.explaining.combinations import explain_together, remedies
 from dra_core.allocation.explaining.groups import Group, grouped
 from dra_core.allocation.explaining.idle_nodes import may_select
@@ -33,6 +33,8 @@ from dra_core.wire import claim_from_json
 _GROUPS_SHOWN: Final = 5
 #: If a DeviceClass selects nothing, this many devices of each driver are examined to say why.
 _DEVICES_COMPARED: Final = 1000
+#: Creating a class comes second: one that selects a whole driver may also get its partitions.
+RESTORE_CLASS: Final = "reinstall the driver's classes or, if it ships no such class, create one"
 
 
 def explain_claims(
@@ -197,16 +199,17 @@ def _missing_class(
     hint = f"is its driver installed? existing classes: {existing}"
     if similar:
         hint = f"did you mean {' or '.join(similar)}?"
-    if drivers := _drivers_without_class(missing, trials.context):
-        lacking = f"driver {drivers[0]} publishes devices, but has no DeviceClass"
-        if len(drivers) > 1:
-            lacking = f"drivers {listed(drivers)} publish devices, but have no DeviceClass"
-        if drivers == [missing]:
-            hint = f'{lacking}; create one with the selector device.driver == "{missing}"'
-        elif not similar:
-            hint = f"{lacking}; existing classes: {existing}"
-    elif not similar and any(pool.id[0] == missing for pool in trials.context.devices.pools()):
-        hint = f"that is the name of a driver; existing classes: {existing}"
+    drivers = _drivers_without_class(missing, trials.context)
+    lacking = f"driver {listed(drivers)} publishes devices, but has no DeviceClass"
+    if len(drivers) > 1:
+        lacking = f"drivers {listed(drivers)} publish devices, but have no DeviceClass"
+    if drivers == [missing]:
+        hint = f'{lacking}; {RESTORE_CLASS} with the selector device.driver == "{missing}"'
+    elif any(pool.id[0] == missing for pool in trials.context.devices.pools()):
+        others = hint if similar else f"existing classes: {existing}"
+        hint = f"that is the name of a driver; {RESTORE_CLASS}; {others}"
+    elif drivers and not similar:
+        hint = f"{lacking}; existing classes: {existing}"
     facts = {"class": missing} | ({"similar": similar[0]} if similar else {})
     name = f"{request.name}/{exact.name}" if exact.name else request.name
     change = RequestTrials(claim, name, exact, trials).other_class(similar)
@@ -341,6 +344,8 @@ def _no_devices(option: Option, trials: Trials) -> str:
         drivers.setdefault(pool.id[0], []).extend(pool.devices)
     if not drivers:
         return "there are no ResourceSlices; is a DRA driver running on the nodes?"
+    if device_set := host_sets.absent_set(option.device_class, trials.context.devices):
+        return f"no node has a device of the set {device_set}; {host_sets.ADVICE}"
     compared = [device for devices in drivers.values() for device in devices[:_DEVICES_COMPARED]]
     named = [driver for driver in drivers if names_driver(option, driver)]
     if not compared or (named and not any(map(drivers.get, named))):

@@ -121,7 +121,7 @@ def _counts(
 def dropped_name(
     resource: str, pod: JSON, classes: Mapping[str, DeviceClass], *, drops: bool
 ) -> Finding | None:
-    """Explains a resource whose DeviceClass may have lost its ``extendedResourceName``.
+    """Explains a resource whose DeviceClass lacks, or may have lost, ``extendedResourceName``.
 
     ``drops`` says whether the API server still drops that field. If so, ``facts`` has a
     ResourceClaimTemplate to use instead. Otherwise the result is None unless a likely class exists.
@@ -133,10 +133,17 @@ def dropped_name(
     similar = [n for n in names if n in classes and not classes[n].spec.extended_resource_name]
     candidate = next(iter([*applied, *similar]), "")
     if not drops:
-        text = (
-            f"DeviceClass {candidate} lacks extendedResourceName {resource}; a cluster before 1.36 "
-            "drops that field, so apply or upgrade the class again"
-        )
+        text = f"DeviceClass {candidate} lacks extendedResourceName {resource}"
+        if applied:
+            text += (
+                ", although it was applied with it; a cluster before 1.36 drops that field, so "
+                "apply or upgrade the class again, or use a ResourceClaim"
+            )
+        else:
+            text += (
+                "; set that field, or use a ResourceClaim; if the class's manifest has the field, "
+                "a cluster before 1.36 may have dropped it, so apply it again"
+            )
         facts = {"resource": resource, "class": candidate}
         return Finding(Code.EXTENDED_RESOURCE_DROPPED, text, facts) if candidate else None
     if candidate:
@@ -172,6 +179,11 @@ def _applied_name(device_class: DeviceClass) -> object:
         return sent["spec"]["extendedResourceName"]
     except (ValueError, LookupError, TypeError, RecursionError):
         return None
+
+
+def implied_class(resource: str) -> str:
+    """Returns CLASS for ``deviceclass.resource.kubernetes.io/CLASS``, and "" for other names."""
+    return resource.removeprefix(_PREFIX) if resource.startswith(_PREFIX) else ""
 
 
 def backing(resource: str, classes: Iterable[DeviceClass]) -> DeviceClass | None:

@@ -54,7 +54,7 @@ def test_a_driver_without_a_class_is_named(explain, name):
 
 def test_a_driver_without_a_class_is_named_in_a_snapshot_without_classes(explain):
     header = {"kind": "ClusterSnapshot", "spec": {"minor": 37, "kinds": ["DeviceClass"]}}
-    assert "but has no DeviceClass; create one" in explain(header, *node("n1", 1)[:2], template())
+    assert "but has no DeviceClass; reinstall" in explain(header, *node("n1", 1)[:2], template())
 
 
 @pytest.mark.parametrize("version", ["535.104.05", "535.0"])
