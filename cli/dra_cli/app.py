@@ -17,7 +17,7 @@ import click
 from dra_cli import terminal
 from dra_cli.inputs import usage_errors
 from dra_cli.inputs.flag_syntax import context_of, for_click, refuse_repeated
-from dra_core import __version__
+from dra_core import __version__, passwords
 from dra_core.errors import DraError
 from dra_service import help_pages
 
@@ -126,7 +126,7 @@ def _print_usage(error: click.UsageError) -> int:
 
 def _print_error(text: str) -> int:
     try:
-        terminal.notice(" ".join(text.split()))
+        terminal.notice(" ".join(passwords.hide_in_text(text).split()))
     except OSError:
         with contextlib.suppress(OSError):
             sys.stderr.close()  # or Python would try to flush it again at exit

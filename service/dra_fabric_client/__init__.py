@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -48,14 +49,29 @@ class Attachment:
     guests: Sequence[Mapping[str, str]] = ()
 
 
+def _address(url: str) -> tuple[str, int] | None:
+    """Returns the host and the port, or None if the URL is not valid."""
+    try:
+        parts = urlsplit(url)
+        port = parts.port or 80
+    except ValueError:  # its text may show a password
+        return None
+    if parts.scheme != "http" or not parts.hostname or parts.path not in ("", "/"):
+        return None
+    if "@" in parts.query + parts.fragment:  # the host and the port are then parts of the login
+        return None
+    return parts.hostname, port
+
+
 class Client:
     """A thread-safe client with timeouts in seconds. Raises ValueError for an invalid URL."""
 
     def __init__(self, url: str) -> None:
-        parts = urlsplit(url)
-        if parts.scheme != "http" or not parts.hostname or parts.path not in ("", "/"):
-            raise ValueError(f"the URL {url!r} is not valid; use http://HOST:PORT")
-        self._host, self._port = parts.hostname, parts.port or 80
+        address = _address(url)
+        if address is None:
+            shown = re.sub(r"(?s)^(\w+://)?.*@", r"\1***@", url)  # without a password
+            raise ValueError(f"the URL {shown!r} is not valid; use http://HOST:PORT")
+        self._host, self._port = address
 
     def devices(self, timeout: float) -> list[str]:
         return [str(name) for name in self._call("GET", "/v1/devices", timeout)["devices"]]

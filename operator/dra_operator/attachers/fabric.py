@@ -41,9 +41,8 @@ class FabricAttacher:
         url = options.pop("url", "http://127.0.0.1:8600")
         pool = options.pop("pool", "fabric")
         if options:
-            raise InvalidValue(
-                f"attacher fabric: unknown option {next(iter(options))!r}; use url or pool"
-            )
+            key = next(iter(options)).partition(":")[0]  # the rest may be a password
+            raise InvalidValue(f"attacher fabric: unknown option {key!r}; use url or pool")
         try:
             self._client = Client(url)
         except ValueError as error:

@@ -16,10 +16,11 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
-from urllib.parse import quote, urlsplit
+from urllib.parse import SplitResult, quote, urlsplit
 
 import urllib3
 
+from dra_core import passwords
 from dra_core.errors import ApiUnauthorized
 from dra_service.kube import kuberc
 from dra_service.kube.exec_plugin import ExecPlugin
@@ -224,10 +225,24 @@ def _certificate(user: Entry) -> tuple[bytes, bytes]:
 
 def _url(server: str) -> str:
     # kubectl ignores the certificates of a server without a scheme, and uses plain HTTP.
-    parts = urlsplit(server if "://" in server else f"http://{server}")
-    if parts.scheme not in ("http", "https") or not parts.hostname or parts.port == 0:
-        raise ValueError(f"server {server!r} is not a URL such as https://HOST:PORT")
+    parts = _split(server if "://" in server else f"http://{server}")
+    if parts is None or parts.scheme not in ("http", "https"):
+        shown = passwords.hide_in_url(server)
+        raise ValueError(f"server {shown!r} is not a URL such as https://HOST:PORT")
     return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path.rstrip('/')}"
+
+
+def _split(url: str) -> SplitResult | None:
+    """Returns None for an invalid URL. The errors of urllib would show parts of its password."""
+    try:
+        parts = urlsplit(url)
+        has_address = bool(parts.hostname) and parts.port != 0
+    except ValueError:
+        return None
+    # After a ? or # in a password, the user and the password's start look like a host and a port.
+    if not has_address or "@" in parts.query + parts.fragment:
+        return None
+    return parts
 
 
 def _impersonation(user: Entry) -> Iterator[tuple[str, str]]:
@@ -256,8 +271,11 @@ def _provider(provider: Entry, origin: tuple[Path, str] | None) -> Callable[[], 
 
 
 def _connect_to_issuer(url: str, tls: ssl.SSLContext) -> Transport:
+    shown = passwords.hide_in_url(url)
+    if _split(url) is None or not _suits_urllib3(url):
+        raise ValueError(f"{shown} is not a URL such as https://HOST:PORT")
     if not (url.startswith("https://") or _is_loopback(url)):
-        raise ValueError(f"{url} has no TLS")
+        raise ValueError(f"{shown} has no TLS")
     return _new_transport(url, _proxy(url, ""), tls)
 
 
@@ -275,13 +293,25 @@ def _proxy(url: str, given: str) -> str:
         given = _variable(f"{scheme}_proxy")
         given = given if "://" in given or not given else f"http://{given}"
         given = given.replace("socks5h://", "socks5://")
-    if given and not (urlsplit(given).scheme in _PROXIES and urlsplit(given).hostname):
+    if not given:
+        return ""
+    if given.partition("://")[0].strip().lower() not in _PROXIES:
         raise ValueError(f"the URL of the proxy must begin with one of {', '.join(_PROXIES)}")
-    try:
-        urllib3.util.parse_url(given)
-    except ValueError:  # its text would show the password
-        raise ValueError("the URL of the proxy has an invalid host or port") from None
+    parts = _split(given)
+    if parts is None or "@" in parts.path or not _suits_urllib3(given):
+        raise ValueError(
+            "the URL of the proxy has an invalid host or port, or a password that is not "
+            "percent-encoded"
+        )
     return given
+
+
+def _suits_urllib3(url: str) -> bool:
+    try:
+        urllib3.util.parse_url(url)
+    except ValueError:  # its text would show the password
+        return False
+    return True
 
 
 def _variable(name: str) -> str:

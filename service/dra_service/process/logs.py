@@ -18,6 +18,8 @@ from typing import Final, Literal
 import structlog
 import structlog.tracebacks
 
+from dra_core import passwords
+
 LogFormat = Literal["auto", "json", "text"]
 LEVELS: Final = {
     "debug": logging.DEBUG,
@@ -79,7 +81,8 @@ class _Bridge(logging.Handler):
         # kopf logs failed requests as errors although it retries them.
         level = record.levelno if record.exc_info else min(record.levelno, logging.WARNING)
         log = structlog.get_logger(record.name)
-        log.log(level, record.getMessage(), exc_info=record.exc_info or None)
+        message = passwords.hide_in_text(record.getMessage())
+        log.log(level, message, exc_info=record.exc_info or None)
 
 
 class _VendorBridge(logging.Handler):
@@ -100,6 +103,8 @@ class _VendorBridge(logging.Handler):
             message = record.getMessage()
         except Exception:  # noqa: BLE001 - as in logging, a wrong format must not fail the caller
             message = str(record.msg)
+        if record.name.startswith("kopf._"):  # kopf's own messages quote the server's URL
+            message = passwords.hide_in_text(message)
         log = structlog.get_logger().bind(logger=record.name)
         if subject := getattr(record, "k8s_ref", None):  # from the logger of a kopf handler
             log = log.bind(object=subject)

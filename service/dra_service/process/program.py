@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 
 import structlog
 
+from dra_core import passwords
 from dra_core.errors import DraError, InvalidValue, StorageError
 
 _log = structlog.get_logger(__name__)
@@ -81,7 +82,8 @@ def main(name: str, run: Callable[[Control], int], *, reloads: bool = False) -> 
     try:
         status = run(control)
     except (InvalidValue, StorageError) as error:
-        sys.stderr.write(f"{name}: {' '.join(str(error).split())}\n")
+        message = passwords.hide_in_text(str(error))
+        sys.stderr.write(f"{name}: {' '.join(message.split())}\n")
         return 2
     except DraError as error:
         _log.error("exiting after an error", error=str(error))

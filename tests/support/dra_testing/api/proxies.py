@@ -12,6 +12,10 @@ class _Handler(socketserver.StreamRequestHandler):
     def handle(self):
         is_socks = self.request.recv(1, socket.MSG_PEEK) == b"\x05"
         port, login = self._socks() if is_socks else self._connect()
+        if self.server.refusal:
+            answer = f"HTTP/1.1 {self.server.refusal}\r\n\r\n".encode()
+            self.wfile.write(b"\x05\x01\0\x01\0\0\0\0\0\0" if is_socks else answer)
+            return
         with socket.create_connection(("127.0.0.1", port)) as upstream:
             self.server.tunnels[upstream.getsockname()[1]] = (
                 f"{'socks' if is_socks else 'http'}{login}"
@@ -55,9 +59,13 @@ def _copy(source, target):
 
 @contextlib.contextmanager
 def proxy():
-    """``tunnels`` has the protocol and login of each connection, by its port towards the server."""
+    """``tunnels`` has the protocol and login of each connection, by its port towards the server.
+
+    While ``refusal`` has a status, such as "503 Down", the proxy opens no tunnel.
+    """
     server = socketserver.ThreadingTCPServer(("127.0.0.1", 0), _Handler)
     server.tunnels, server.daemon_threads, server.block_on_close = {}, True, False
+    server.refusal = ""
     server.address = f"127.0.0.1:{server.server_address[1]}"
     with server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
