@@ -13,7 +13,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
-from dra_sandbox import processes
+from dra_sandbox import processes, shell_variables
 from dra_sandbox.demo import story
 from dra_sandbox.demo.cluster import Cluster
 from dra_sandbox.demo.in_sandbox import SandboxEnvironment
@@ -63,7 +63,8 @@ def run(
     finally:
         if keep:
             output.write("\nThe cluster is still running. To use it with kubectl:")
-            output.write(f"  export KUBECONFIG={sandbox.kubeconfig}")
+            for name in shell_variables.for_kubeconfig():
+                output.write(f"  export {name}={sandbox.kubeconfig}")
             output.write(f"Logs of all programs: {sandbox.folder}/*.log")
             output.write(f"To stop it: {_dra()} sandbox down --name demo")
         else:

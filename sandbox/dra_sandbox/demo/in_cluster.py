@@ -8,6 +8,7 @@ a namespace of its own, and to the GPUs of a driver that is there for it alone. 
 from __future__ import annotations
 
 import json
+import os
 import shlex
 import subprocess
 import sys
@@ -168,7 +169,11 @@ class ChartEnvironment:
 
 
 def _output_of(command: Sequence[str], text: str) -> str:
-    done = subprocess.run(command, input=text, capture_output=True, text=True, check=False)
+    # HELM_KUBEAPISERVER and its like take precedence over --kubeconfig.
+    variables = {key: value for key, value in os.environ.items() if not key.startswith("HELM_KUBE")}
+    done = subprocess.run(
+        command, input=text, env=variables, capture_output=True, text=True, check=False
+    )
     if done.returncode:
         raise StepFailed(f"{shlex.join(command)}: {done.stderr.strip()}")
     return done.stdout

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import socket
 import sys
 import tempfile
@@ -10,9 +12,10 @@ from pathlib import Path
 import pytest
 
 from dra_core.errors import InvalidValue
-from dra_sandbox import sandbox
+from dra_sandbox import processes, sandbox
 from dra_sandbox.sandbox import Sandbox, SandboxFailed, folder_of
 from dra_testing.programs.command_line import dra
+from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY
 
 
@@ -38,6 +41,56 @@ def test_down_tells_a_shell_that_names_the_sandbox_how_to_leave_it(nodes, short_
         done = dra("sandbox", "down", "--name=mine")
         assert done.status == 0
     assert "run: unset KUBECONFIG DRA_DRIVER_NODE_NAME " in done.err
+
+
+def test_down_stops_the_programs_of_a_sandbox_that_was_killed(short_path, monkeypatch):
+    monkeypatch.setattr(tempfile, "tempdir", str(short_path))
+    with Sandbox.start(nodes=(), keep=True) as killed:
+        program = killed.run_program("program", ["sleep", "600"])
+        os.kill(processes.running(killed.folder)["sandbox"], signal.SIGKILL)
+        wait_for("it has ended", lambda: Sandbox.find() is None)
+
+        assert dra("sandbox", "down").status == 0
+        assert program.wait(5) == -signal.SIGTERM
+        assert not killed.folder.exists()
+
+
+@pytest.fixture
+def starting(short_path, monkeypatch):
+    """The process of a sandbox that is not ready yet."""
+    monkeypatch.setattr(tempfile, "tempdir", str(short_path))
+    folder_of("main").mkdir(parents=True)
+    with processes.launch(folder_of("main"), "sandbox", ["sleep", "600"]) as process:
+        yield process
+        process.kill()
+
+
+def test_down_stops_a_sandbox_that_is_still_starting(starting):
+    assert dra("sandbox", "down").out == "sandbox 'main' stopped\n"
+    assert starting.wait(5) == -signal.SIGTERM
+
+
+def test_down_signals_no_process_whose_pid_file_is_not_locked(starting):
+    folder_of("old").mkdir()
+    (folder_of("old") / "sandbox.pid").write_text(str(starting.pid))
+    assert dra("sandbox", "down", "--name=old").status == 0
+    assert starting.poll() is None
+    assert not folder_of("old").exists()
+
+
+def test_down_signals_nothing_that_another_users_folder_names(starting, monkeypatch):
+    folder = folder_of("main")
+    monkeypatch.setattr(sandbox, "folder_of", lambda _: folder)
+    monkeypatch.setattr(os, "getuid", lambda: os.geteuid() + 1)
+    assert "belongs to another user" in dra("sandbox", "down").err
+    assert starting.poll() is None
+
+
+def test_down_leaves_a_folder_that_no_sandbox_has_created(short_path, monkeypatch):
+    monkeypatch.setattr(tempfile, "tempdir", str(short_path))
+    folder_of("main").mkdir(parents=True)
+    assert dra("sandbox", "down").out == "sandbox 'main' is not running\n"
+    assert folder_of("main").exists()
 
 
 @pytest.mark.parametrize(("name", "flags"), [("main", ""), ("mine", " --name mine")])
