@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import os
 import shlex
 import subprocess
 import sys
@@ -13,7 +12,7 @@ import warnings
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import IO, TYPE_CHECKING, Any, Final
 
 import click
 
@@ -30,6 +29,7 @@ if TYPE_CHECKING:
     from dra_sandbox.checks.trial import Trial
 
 _COLORS: Final = {"passed": "green", "failed": "red", "skipped": "yellow", "waived": "yellow"}
+_REPORT: Final = click.Path(dir_okay=False, readable=False, allow_dash=True)
 
 
 def _parse_object(
@@ -116,14 +116,14 @@ def _parse_command(_: click.Context, __: click.Parameter, text: str | None) -> S
 )
 @click.option(
     "--log",
-    type=click.File("w", lazy=False),
+    type=_REPORT,
     metavar="FILE",
     help="Write the output of the driver to this file.",
 )
 @click.option(
     "--junit",
     "junit_file",
-    type=click.File("wb", lazy=False),
+    type=_REPORT,
     metavar="FILE",
     help="Also write the results to this file, as JUnit XML.",
 )
@@ -144,8 +144,8 @@ def conformance(
     reset_hardware: str | None,
     kubernetes_version: str,
     feature_gates: str,
-    log: Any,
-    junit_file: Any,
+    log: str | None,
+    junit_file: str | None,
     durations: bool,
     output: str,
     **more: Any,
@@ -184,6 +184,7 @@ def conformance(
     results: list[Result] = []
     with (
         _warnings_as_notices(),
+        contextlib.ExitStack() as open_files,
         Sandbox.start(
             f"c{uuid.uuid4().hex[:6]}",
             version=kubernetes_version,
@@ -197,6 +198,9 @@ def conformance(
             hardware=_shell_hook(trial, "--hardware", hardware),
             reset_hardware=_shell_hook(trial, "--reset-hardware", reset_hardware),
         )
+        trial.check_command()
+        # Only now: a user who takes one of these flags for a switch has named the driver there.
+        reports = _open_reports(open_files, {"--log": log, "--junit": junit_file})
         try:
             for name in suite.CHECKS:
                 if only and name not in only:
@@ -215,13 +219,33 @@ def conformance(
                 terminal.notice(f"the driver had no mount namespace: {trial.namespace.obstacle}")
             if trial.is_detached:
                 terminal.notice("the driver has outlived its command and still runs; stop it")
-            if log:
-                log.write(trial.output())
-            if junit_file:
+            if "--log" in reports:
+                reports["--log"].write(trial.output().encode())
+            if "--junit" in reports:
                 error = sys.exception()
                 reason = f"{type(error).__name__}: {error}" if error else ""
-                junit_file.write(junit.report(trial.plugin.name, results, reason))
+                reports["--junit"].write(junit.report(trial.plugin.name, results, reason))
     return _print_summary(trial.plugin.name, results, output)
+
+
+def _open_reports(
+    stack: contextlib.ExitStack, paths: Mapping[str, str | None]
+) -> dict[str, IO[bytes]]:
+    """Returns the file of each flag that has one. None is emptied unless all can be opened."""
+    files = {}
+    for flag, path in paths.items():
+        if path is None:
+            continue
+        try:
+            files[flag] = stack.enter_context(click.open_file(path, "ab"))
+        except OSError as error:
+            raise InvalidValue(f"cannot write {flag} {path!r}: {error.strerror}") from error
+        stack.callback(files[flag].flush)  # standard output is not closed
+    for flag, file in files.items():
+        if paths[flag] != "-":
+            with contextlib.suppress(OSError):  # a pipe or a device has no length
+                file.truncate(0)
+    return files
 
 
 def _print(result: Result, *, durations: bool) -> None:
@@ -262,18 +286,19 @@ def _shell_hook(trial: Trial, flag: str, script: str | None) -> Callable[[Path],
     The function returns the script's output, and raises InvalidValue if the script fails. It
     ignores its argument, the driver's plugin directory.
     """
-    from dra_sandbox import driver_commands  # noqa: PLC0415
+    from dra_sandbox import driver_commands, shell_variables  # noqa: PLC0415
 
     if script is None:
         return None
     places = trial.places()
     command = ["sh", "-c", driver_commands.expand(script, places, shlex.quote)]
+    variables = driver_commands.variables(places)
 
     def run(_: Path) -> str:
         try:
             process = subprocess.run(
                 [*trial.namespace.wrapper, *command],
-                env=os.environ | driver_commands.variables(places),
+                env=shell_variables.of_program(trial.sandbox.kubeconfig, command, variables),
                 stdin=subprocess.DEVNULL,
                 capture_output=True,
                 timeout=trial.settings.timeout,

@@ -65,6 +65,34 @@ def test_it_overwrites_nothing(target, tmp_path):
     assert content(tmp_path) == {"mine/Dockerfile": (b"mine", False)}
 
 
+@pytest.mark.parametrize("command", ["manifests", "new-driver acme --directory"])
+@pytest.mark.parametrize("target", ["new/../mine", "mine/new/..", "new/newer/../../link"])
+def test_a_path_through_a_missing_folder_is_checked_too(command, target, tmp_path):
+    (tmp_path / "mine").mkdir()
+    (tmp_path / "mine" / "README.md").write_text("mine")
+    (tmp_path / "link").symlink_to("mine")
+    done = dra(*command.split(), tmp_path / target)
+    assert "exists and is not empty" in done.err
+    assert (tmp_path / "mine" / "README.md").read_text() == "mine"
+    assert sorted(path.name for path in tmp_path.rglob("*")) == ["README.md", "link", "mine"]
+
+
+def test_a_path_through_a_missing_folder_can_name_a_new_one(tmp_path):
+    assert dra("manifests", tmp_path / "new/../newer").status == 0
+    assert (tmp_path / "new/../newer/Makefile").exists()
+
+
+def test_a_failure_removes_nothing_that_another_program_has_written(tmp_path, monkeypatch):
+    def write_bytes(path, _):
+        if path.name == "values.yaml":
+            (tmp_path / "manifests" / "mine").write_text("mine")
+            raise OSError(errno.ENOSPC, "No space left on device", str(path))
+
+    monkeypatch.setattr(Path, "write_bytes", write_bytes)
+    assert dra("manifests", tmp_path).status == 2
+    assert content(tmp_path) == {"manifests/mine": (b"mine", False)}
+
+
 def test_a_full_disk_leaves_no_half_folder(tmp_path, monkeypatch):
     def write_bytes(path, _):
         if path.name == "values.yaml":

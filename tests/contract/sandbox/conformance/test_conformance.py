@@ -322,3 +322,33 @@ def test_a_slice_that_the_api_server_refuses_is_named():
 def test_the_page_has_each_check():
     page = (REPOSITORY / "docs/reference/conformance-checks.md").read_text()
     assert [check for check in suite.CHECKS if f"| `{check}` |" not in page] == []
+
+
+REFUSED_ARGUMENTS = {
+    "no command": [],
+    "an unknown check": ["--only=nothing", "true"],
+    "an argument in place of the command": ["serve-no-such-program"],
+    "an unknown placeholder": ["--", "true", "{nothing}"],
+}
+
+
+@pytest.mark.slow(keep=3)
+@pytest.mark.parametrize("flag", ["--junit", "--log"])
+@pytest.mark.parametrize("rest", REFUSED_ARGUMENTS.values(), ids=REFUSED_ARGUMENTS)
+def test_a_refused_command_line_empties_no_file(flag, rest, tmp_path):
+    driver = tmp_path / "my-driver"
+    driver.write_text("a program")
+    assert dra("conformance", flag, driver, *rest).status == 2
+    assert driver.read_text() == "a program"
+
+
+@pytest.mark.slow
+def test_the_log_is_replaced_only_if_the_report_can_be_written_too(tmp_path):
+    log = tmp_path / "log"
+    log.write_text("earlier")
+    command = ("--only=prepare", f"--log={log}", "--", "sh", "-c", "echo new; false")
+    assert dra("conformance", f"--junit={tmp_path}/missing/junit.xml", *command).status == 2
+    assert log.read_text() == "earlier"
+
+    dra("conformance", *command)
+    assert log.read_text() == "new\n"
