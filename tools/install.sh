@@ -2,10 +2,13 @@
 # `make install`: builds the image for the nodes of the current cluster, pushes it, and installs or upgrades the chart.
 # docs/start/build-image.md has the settings, which come from the environment. Runs with the bash 3.2 of macOS, too.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+CDPATH='' cd "$(dirname "$0")/.."
 
 fail() { echo "make install: $*" >&2; exit 2; }
 say() { printf '\n== %s\n' "$*"; }
+
+# Sets `more` to the words on all lines of its argument. read fails at the end of its input, which has no delimiter.
+split_words() { read -d '' -ra more <<<"$1" || true; }
 
 # Whether the dry run may bring the driver to the cluster for the first time. If in doubt, it does.
 may_install_driver() {
@@ -33,6 +36,8 @@ registry=${registry%/}
 [ -n "$registry" ] ||
   fail "REGISTRY is missing; name one from which the nodes can pull: make install REGISTRY=registry.example.com/team"
 pattern='^[A-Za-z0-9.-]+(:[0-9]+)?(/[a-z0-9._-]+)*$'
+[[ $registry != *@* ]] ||
+  fail "REGISTRY=***@${registry##*@} has a user or a digest; use HOST[:PORT][/PATH], and log in to the registry first"
 [[ $registry =~ $pattern ]] ||
   fail "REGISTRY=$registry is not HOST[:PORT][/PATH], with a path in lower case and without https:// or a tag"
 tool=${CONTAINER_TOOL:-docker}
@@ -44,6 +49,11 @@ done
 # Read once: the build takes minutes, in which the current context may change.
 context=${CONTEXT:-${HELM_KUBECONTEXT:-}}
 [ -n "$context" ] || context=$(kubectl config current-context) || fail "no current context; set CONTEXT"
+say "context $context"
+if [ -n "${HELM_KUBEAPISERVER:-}" ]; then
+  echo "make install: warning: Helm uses the server in HELM_KUBEAPISERVER, not that of context $context." \
+    "If it is another cluster, stop with Ctrl-C and unset the variable." >&2
+fi
 architectures=$(kubectl --context "$context" get nodes --selector kubernetes.io/os=linux \
   --output 'jsonpath={range .items[*]}linux/{.status.nodeInfo.architecture}{"\n"}{end}') ||
   fail "cannot list the nodes of context $context"
@@ -54,9 +64,9 @@ version=$(sed -n 's/^__version__ = "\(.*\)"/\1/p' core/dra_core/__init__.py)
 # A new tag each time, or the nodes would keep the image that they have.
 tag=$version-$(date -u +%Y%m%d%H%M%S)
 image=$registry/dragoman:$tag
-read -ra more <<<"${BUILD_ARGS:-}"
+split_words "${BUILD_ARGS:-}"
 build=(--platform "$platforms" --build-arg "VERSION=$version" ${more[@]+"${more[@]}"})
-read -ra more <<<"${HELM_ARGS:-}"
+split_words "${HELM_ARGS:-}"
 # Without --reset-then-reuse-values an upgrade would drop the values of the release, and so its device sets.
 # A digest among those would take precedence over the new tag.
 upgrade=("$helm" upgrade --install dragoman manifests/chart --kube-context "$context"

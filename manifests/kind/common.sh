@@ -102,6 +102,7 @@ helm_in() { helm --kube-context "kind-$cluster" -n "$@"; }
 # its tag. So Helm replaces pods only for another content, and `helm rollback` finds the earlier one.
 build_image() {
   say "image $1"
+  echo "the build replaces the tag $1 in $tool, if it exists"
   # Without --load, a builder of buildx may keep the image to itself. Docker's legacy builder refuses the flag.
   local load=
   if [[ $("$tool" build --help 2>&1) == *" --load "* ]]; then load=--load; fi

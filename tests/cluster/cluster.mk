@@ -4,6 +4,9 @@
 #   VERSION=1.34 to 1.38                         GATES=A=true,B=false, all or none
 #   ALL=1          all clusters                  ARGS="get pods -A"
 
+# Only make's command line sets it, because it removes the clusters of running tests, too.
+ALL :=
+
 TESTCLUSTER := PYTHONPATH=tests/cluster $(PY) -m testcluster
 
 .PHONY: cluster-build cluster-up cluster-down cluster-status kubectl

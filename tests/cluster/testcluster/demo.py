@@ -23,6 +23,7 @@ def main() -> int:
     """Run the demo; returns the exit status."""
     output = StepPrinter(in_cluster.STEPS + 2, (ClusterError, DraError), in_cluster.TIMEOUT)
     progress = Progress()
+    cluster = None
     try:
         with output.step("Build the container image"):
             archive = ensure_driver_image()
@@ -42,7 +43,8 @@ def main() -> int:
         print(f"\nDemo failed in {error}", file=sys.stderr)
         return 1
     finally:
-        start.down(OPTIONS.name, progress)
+        if cluster is not None:  # otherwise a cluster with that name is the user's
+            start.down(OPTIONS.name, progress)
     print("\nDemo completed. The cluster has been removed.")
     return 0
 

@@ -29,9 +29,11 @@ def run(cluster: Cluster | None, *arguments: str, values: Mapping[str, Any] | No
     if cluster:
         environment["KUBECONFIG"] = str(cluster.kubeconfig)
         environment["KUBECACHEDIR"] = str(cluster.run / "kubectl-cache")
+    # HELM_KUBEAPISERVER and its like take precedence over KUBECONFIG.
+    inherited = {key: value for key, value in os.environ.items() if not key.startswith("HELM_KUBE")}
     done = subprocess.run(
         [program(), *arguments, *(["--values=-"] if values else [])],
-        env=os.environ | environment,
+        env=inherited | environment,
         input=json.dumps(values),
         capture_output=True,
         text=True,

@@ -45,6 +45,7 @@ def install(tmp_path):
             text=True,
             check=False,
         )
+        run.output = done.stdout
         text = calls.read_text()
         for tag in re.findall(rf"{re.escape(dra_core.__version__)}-\d{{14}}", text)[:1]:
             text = text.replace(tag, "TAG")
@@ -87,6 +88,7 @@ def test_nodes_of_two_architectures_get_one_image_for_both(install, tool, pushed
     [
         ([], {}, "REGISTRY is missing"),
         (["REGISTRY=https://registry.example.com"], {}, "is not HOST[:PORT][/PATH]"),
+        (["REGISTRY=me:secret@registry.example.com"], {}, "REGISTRY=***@registry.example.com has"),
         ([REGISTRY, "HELM=no-helm"], {}, "no-helm not found in PATH"),
         ([REGISTRY], {"failing": "current-context"}, "no current context"),
         ([REGISTRY], {"failing": "get nodes"}, "cannot list the nodes of context current"),
@@ -98,6 +100,22 @@ def test_a_mistake_is_found_before_the_build(install, settings, machine, message
     status, messages, calls = install(*settings, **machine)
     assert (status, calls) == (2, [])
     assert message in messages
+
+
+def test_all_lines_of_the_flags_are_used(install):
+    _, _, calls = install(REGISTRY, "HELM_ARGS=-f a\n\n  -f *\n", "BUILD_ARGS=--pull\n--quiet")
+    assert " --pull --quiet " in calls[1]
+    assert calls[-1].endswith(" -f a -f *")
+
+
+def test_the_context_is_printed_before_the_build(install):
+    install(REGISTRY, failing="docker build")
+    assert "== context current\n" in install.output
+
+
+def test_it_warns_that_a_variable_sends_helm_to_another_server(install):
+    _, messages, _ = install(REGISTRY, "HELM_KUBEAPISERVER=https://127.0.0.1:1")
+    assert "Helm uses the server in HELM_KUBEAPISERVER, not that of context current" in messages
 
 
 def test_a_driver_that_does_not_start_is_a_failure(install):
