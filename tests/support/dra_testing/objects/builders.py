@@ -2,6 +2,7 @@
 
 A function for a whole object takes further fields of the metadata, such as ``namespace`` or
 ``uid``, and the ``status`` as keywords. For a field that no function offers, edit the result.
+:mod:`.small_clusters` has functions of the same names, and each refuses the other's arguments.
 """
 
 from __future__ import annotations
@@ -12,11 +13,32 @@ from typing import Any
 JSON = dict[str, Any]
 GPU = "gpu.example.com"
 _ATTRIBUTE_TYPES = {str: "string", int: "int", bool: "bool"}
+#: The fields of an object's ``metadata``.
+METADATA_FIELDS = {
+    "annotations",
+    "creationTimestamp",
+    "deletionGracePeriodSeconds",
+    "deletionTimestamp",
+    "finalizers",
+    "generateName",
+    "generation",
+    "labels",
+    "managedFields",
+    "name",
+    "namespace",
+    "ownerReferences",
+    "resourceVersion",
+    "uid",
+}
 
 
 def resource(kind: str, name: str, spec: Any, api: str = "resource.k8s.io/v1", **more: Any) -> JSON:
     """An object of any kind. ``more`` are fields of the metadata, or ``status``."""
     status = {"status": more.pop("status")} if "status" in more else {}
+    if not isinstance(name, str):
+        raise TypeError(f"the name of a {kind} must be a string, not {name!r}")
+    if unknown := sorted(more.keys() - METADATA_FIELDS):
+        raise TypeError(f"{kind} {name}: the metadata has no {unknown}; edit the result instead")
     metadata = {"name": name, **more}
     return {"apiVersion": api, "kind": kind, "metadata": metadata, "spec": spec, **status}
 
@@ -180,6 +202,8 @@ def pod_spec(*claims: dict[str, str], **fields: Any) -> JSON:
 
     Its image does not exist. For a real node, use :func:`dra_testing.objects.pods.sleeping_pod`.
     """
+    if "image" in fields or any(isinstance(claim, str) for claim in claims):
+        raise TypeError("builders.pod_spec takes claims; for an image, use small_clusters.pod_spec")
     container = {
         "name": "main",
         "image": "example.com/none",

@@ -11,8 +11,15 @@ GPU, HOST = "gpu.example.com", "kubernetes.io/hostname"
 _APIS = {"Job": "batch/v1", "CronJob": "batch/v1"}
 
 
+def _refuse_metadata(function: str, keywords: dict[str, Any]) -> None:
+    """Raises TypeError for keywords that were meant for the namesake in ``builders``."""
+    if misplaced := sorted(keywords.keys() & {*builders.METADATA_FIELDS, "status"}):
+        raise TypeError(f"small_clusters.{function} takes no {misplaced}; use builders.{function}")
+
+
 def node(name: str, *devices: Any, driver: str = GPU, **status: Any) -> list[Any]:
     """A number among ``devices`` stands for so many plain ones."""
+    _refuse_metadata("node", status)
     listed = [d for item in devices for d in ([{}] * item if isinstance(item, int) else [item])]
     named = [{"name": f"gpu-{number}", **device} for number, device in enumerate(listed)]
     status["allocatable"] = {"cpu": "8", "pods": "110", **status.get("allocatable", {})}
@@ -25,6 +32,9 @@ def node(name: str, *devices: Any, driver: str = GPU, **status: Any) -> list[Any
 
 
 def template(*requests: Any, name: str = "gpu", **devices: Any) -> Any:
+    _refuse_metadata("template", devices)
+    if any(isinstance(request, str) for request in requests):
+        raise TypeError("small_clusters.template takes its name as a keyword, after the requests")
     spec = {
         "spec": {"devices": {"requests": list(requests or [builders.request("gpu")]), **devices}}
     }
@@ -32,6 +42,8 @@ def template(*requests: Any, name: str = "gpu", **devices: Any) -> Any:
 
 
 def pod_spec(image: str = "app:2", resources: Any = None, **spec: Any) -> Any:
+    if not isinstance(image, str):
+        raise TypeError("small_clusters.pod_spec takes an image; for claims, use builders.pod_spec")
     container = {"name": "main", "image": image, "resources": resources or {}}
     claims = [{"name": "gpu", "resourceClaimTemplateName": "gpu"}]
     return {"containers": [container], "resourceClaims": claims, **spec}
@@ -50,6 +62,7 @@ def stored(item: Any) -> Any:
 
 def pod(name: str, spec: Any = None, owner: str = "", revision: str = "1", **status: Any) -> Any:
     """``owner`` is the kind of the workload ``app``."""
+    _refuse_metadata("pod", status)
     metadata: Any = {"namespace": "ml", "uid": name}
     if owner:
         kind, own = ("ReplicaSet", f"app-{revision}") if owner == "Deployment" else (owner, "app")
