@@ -13,8 +13,6 @@ from dra_testing.host.host_node import Node
 from dra_testing.host.host_tree import CAPTURES, HostTree
 from testcluster.repository import REPOSITORY
 
-pytestmark = pytest.mark.slow
-
 FIRST, SECOND = "/dev/dri/renderD128", "/dev/dri/renderD129"
 RENDER = {"sets": {"s": {"nodes": ["/dev/dri/renderD*"]}, "render": None}}
 STORED = json.loads((CAPTURES / "stored-by-f5fa9a2.json").read_text())
