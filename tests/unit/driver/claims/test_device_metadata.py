@@ -1,24 +1,22 @@
 """The metadata files of a claim's devices, and where containers find them."""
 
 import json
+import os
 from pathlib import Path
 
 import pytest
 
-from dra_testing.driver.claims_in_memory import DRIVER, ClaimsHarness
-from dra_testing.objects import builders
+from dra_driver import api
+from dra_testing.driver.claims_in_memory import DRIVER, result, until
 
 POD_CLAIM_NAME = "resource.kubernetes.io/pod-claim-name"
 FOLDER = "/var/run/kubernetes.io/dra-device-attributes"
 
 
 @pytest.fixture
-def node(tmp_path):
-    harness = ClaimsHarness(tmp_path)
-    harness.vendor.details = {"metadata": {"model": "A100"}}
-    harness.start()
-    yield harness
-    harness.stop()
+def node(driver):
+    driver.vendor.details = {"metadata": {"model": "A100"}}
+    return driver
 
 
 def prepare(node, **metadata):
@@ -57,10 +55,7 @@ def test_an_annotation_that_kubernetes_cannot_have_written_is_ignored(node, case
 
 def test_no_long_text_of_a_claim_is_stored_once_for_each_device(node):
     text = "x" * 5000
-    results = [
-        builders.result(DRIVER, "n1", "gpu-0", f"r{number}", adminAccess=True)
-        for number in range(32)
-    ]
+    results = [result("gpu-0", f"r{number}", adminAccess=True) for number in range(32)]
     opaque = {"driver": DRIVER, "parameters": {"note": text}}
     node.server.allocate("a", "gpu-0")
     claim = node.server.claims["a"]
@@ -76,3 +71,67 @@ def test_no_long_text_of_a_claim_is_stored_once_for_each_device(node):
     files = [path for path in node.folder.rglob("*") if path.is_file()]
     assert len(files) > len(results)
     assert sum(path.read_text().count(text) for path in files) <= 5
+
+
+def test_containers_of_any_user_can_read_the_file_whatever_the_umask(node):
+    umask = os.umask(0o077)
+    try:
+        mount = prepare(node)
+    finally:
+        os.umask(umask)
+    assert Path(mount["hostPath"]).stat().st_mode & 0o777 == 0o644
+
+
+def test_a_file_whose_mode_was_changed_becomes_readable_again(node):
+    file = Path(prepare(node)["hostPath"])
+    file.chmod(0o600)
+    assert node.prepare("a") == ""
+    assert file.stat().st_mode & 0o777 == 0o644
+
+
+def test_a_running_container_sees_new_metadata_in_the_file_that_it_has_mounted(node):
+    mount = prepare(node)
+    with Path(mount["hostPath"]).open() as mounted:
+        node.vendor.details = {"metadata": {"model": "T4"}}
+        node.edits_changed.set()
+        node.wait_for_call("prepare a", 2)
+        assert node.prepare("a") == ""
+
+        text = mounted.read()
+
+    assert text.count('"T4"') == 2, "one for each version"
+    assert text.endswith("\n}\n")
+    assert text.count("\n}\n") == 2
+    assert content(mount)["metadata"]["generation"] == 2
+
+
+def test_the_generation_stays_if_the_metadata_is_the_same_after_a_reboot(node):
+    mount = prepare(node)
+    node.start(boot="second")
+    assert node.prepare("a") == ""
+    assert content(mount)["metadata"]["generation"] == 1
+
+
+def test_a_lost_file_is_restored_from_the_checkpoint(node):
+    mount = prepare(node)
+    before = content(mount)
+    node.stop()
+    Path(mount["hostPath"]).unlink()
+
+    node.start()
+
+    until(lambda: Path(mount["hostPath"]).exists())
+    assert content(mount) == before
+    assert node.vendor.calls == []
+
+
+def test_only_the_requests_with_metadata_get_a_mount(node):
+    described = api.PreparedDevice(metadata={"model": "A100"})
+    node.vendor.prepare = lambda _claim, _results: [described, api.PreparedDevice(data={"a": 1})]
+    node.server.allocate("a", result("gpu-0", "described"), result("gpu-1", "plain"))
+
+    assert node.begin("prepare", "a").error() == ""
+
+    edits = node.container_edits("a")
+    assert "mounts" in edits["a_0_described_gpu-0"]
+    assert "mounts" not in edits["a_1_plain_gpu-1"]

@@ -1,0 +1,69 @@
+"""What the driver tells its publisher and the claim's status about the devices in use."""
+
+from dra_driver import api
+from dra_testing.driver.claims_in_memory import DRIVER, result, until
+
+NETWORK = api.NetworkData("net0", ("10.0.0.2/24",))
+
+
+def names(devices):
+    return sorted(device.device for device in devices)
+
+
+def test_the_hardware_in_use_omits_admin_access_and_unknown_devices(driver):
+    assert driver.prepare("a", "gpu-0", result("gpu-1", adminAccess=True), "unknown") == ""
+    assert names(driver.controller.prepared.hardware()) == ["gpu-0"]
+
+
+def test_only_an_unshared_interface_can_have_moved_into_its_pod(driver):
+    driver.vendor.details = {"data": {"port": 1}}
+    assert driver.prepare("no-interface", "gpu-0") == ""
+    driver.vendor.details = {"network": NETWORK}
+    assert driver.prepare("whole", "gpu-1") == ""
+    assert driver.prepare("share", result("gpu-2", shareID="one")) == ""
+
+    assert names(driver.controller.prepared.pod_interfaces()) == ["gpu-1"]
+
+
+def test_network_data_is_written_beside_the_status_of_another_driver(driver):
+    driver.vendor.details = {"network": NETWORK}
+    driver.server.allocate("a", "gpu-0")
+    theirs = {"driver": "other.example.com", "pool": "p", "device": "x", "data": {"port": 1}}
+    driver.server.claims["a"]["status"]["devices"] = [theirs]
+
+    assert driver.prepare("a") == ""
+
+    network = {"interfaceName": "net0", "ips": ["10.0.0.2/24"]}
+    entry = {"driver": DRIVER, "pool": "n1", "device": "gpu-0", "networkData": network}
+    until(lambda: entry in driver.status("a"))
+
+
+def test_a_status_that_was_delayed_is_not_written_into_another_allocation(driver):
+    driver.vendor.details = {"data": {"port": 1}}
+    driver.server.failing["PATCH", "a"] = 503
+    assert driver.prepare("a", "gpu-0") == ""
+    until(lambda: driver.server.writes)
+    driver.stop()
+    driver.server.allocate("a", "gpu-1")
+    driver.server.failing.clear()
+    reads = driver.server.reads_of("a")
+
+    driver.start()
+
+    until(lambda: driver.server.reads_of("a") > reads)
+    assert driver.prepare("later", "gpu-2") == ""
+    until(lambda: driver.status("later"))
+    assert driver.status("a") == []
+
+
+def test_a_deleted_claim_holds_up_the_status_of_no_other(driver):
+    driver.vendor.details = {"data": {"port": 1}}
+    assert driver.prepare("deleted", "gpu-0") == ""
+    until(lambda: driver.status("deleted"))
+    del driver.server.claims["deleted"]
+    assert driver.unprepare("deleted") == ""
+
+    assert driver.prepare("next", "gpu-0") == ""
+
+    until(lambda: driver.status("next"))
+    assert driver.reasons == []

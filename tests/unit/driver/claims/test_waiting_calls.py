@@ -1,0 +1,343 @@
+"""Calls of the kubelet that time out, repeat, overlap, or meet a driver that stops."""
+
+import pytest
+
+from dra_driver import api
+from dra_testing.driver.claims_in_memory import POOL, TICK, until
+
+#: A timeout after which the kubelet gives up a call that hangs.
+BRIEF = 2 * TICK
+
+
+def hang_in_prepare(driver, name="a", device="gpu-0", **allocation):
+    """Returns the kubelet's call, once the vendor's ``prepare`` hangs in it."""
+    driver.server.allocate(name, device, **allocation)
+    driver.vendor.hold(f"prepare {name}")
+    call = driver.begin("prepare", name)
+    driver.wait_for_call(f"prepare {name}")
+    return call
+
+
+def finished(driver, operation, result):
+    """How many operations have ended with this result."""
+    count = "dra_driver_claim_operation_seconds_count"
+    prefix = f'{count}{{operation="{operation}",result="{result}"}} '
+    lines = driver.metrics.text().splitlines()
+    return sum(float(line.removeprefix(prefix)) for line in lines if line.startswith(prefix))
+
+
+def test_each_claim_of_a_call_succeeds_or_fails_alone(driver):
+    for number, name in enumerate(["good", "failing", "deleted"]):
+        driver.server.allocate(name, f"gpu-{number}")
+    del driver.server.claims["deleted"]
+    driver.vendor.failing = {"prepare failing"}
+
+    answers = driver.begin("prepare", "failing", "deleted", "good").results()
+
+    assert "the device is busy" in answers["failing"].error
+    assert "does not exist" in answers["deleted"].error
+    assert [device.result.device for device in answers["good"].value] == ["gpu-0"]
+
+
+@pytest.mark.parametrize("error", [KeyError, SystemExit])
+def test_a_bug_of_the_vendor_fails_the_claim_without_showing_its_text(driver, error):
+    driver.vendor.failing = {"prepare a"}
+    driver.vendor.error = error
+
+    answer = driver.prepare("a", "gpu-0")
+
+    assert f"failed unexpectedly ({error.__name__})" in answer
+    assert "the device is busy" not in answer
+    assert driver.prepare("b", "gpu-0") == ""
+
+
+def test_hanging_claims_hold_up_no_other(driver):
+    driver.controller.hardware.set_pools([api.Pool("n1", ())])
+    for number in range(5):
+        hang_in_prepare(driver, f"hanging-{number}", f"slow-{number}")
+
+    assert driver.prepare("healthy", "gpu-0") == ""
+
+
+def test_a_repeated_call_joins_the_running_prepare(driver):
+    first = hang_in_prepare(driver)
+    assert "still running" in driver.begin("prepare", "a", timeout=BRIEF).error()
+    repeated = driver.begin("prepare", "a")
+
+    driver.vendor.release()
+
+    assert repeated.error() == ""
+    assert first.error() == ""
+    assert driver.vendor.calls == ["prepare a"]
+
+
+def test_a_repeated_call_shares_the_failure_of_the_running_prepare(driver):
+    driver.vendor.failing = {"prepare a"}
+    hang_in_prepare(driver)
+    driver.vendor.failing = set()
+    repeated = driver.begin("prepare", "a")
+
+    driver.vendor.release()
+
+    assert "the device is busy" in repeated.error()
+    assert driver.vendor.calls == ["prepare a", "unprepare a"]
+
+
+def test_the_claim_timeout_ends_a_call_before_the_kubelet_gives_up(driver):
+    driver.start(timeout=BRIEF)
+    call = hang_in_prepare(driver)
+
+    assert "timed out after" in call.error()
+    assert driver.holders() == {"a"}
+
+
+def fail_after_the_timeout(driver):
+    """Lets a prepare of "a" fail after the kubelet's only call for it has timed out."""
+    driver.server.allocate("a", "gpu-0")
+    driver.vendor.failing = {"prepare a"}
+    driver.vendor.hold("prepare a")
+    call = driver.begin("prepare", "a", timeout=BRIEF)
+    driver.wait_for_call("prepare a")
+    assert "still running" in call.error()
+    driver.vendor.failing = set()
+    driver.vendor.release()
+    until(lambda: finished(driver, "prepare", "failed") == 1)
+
+
+def test_an_error_after_the_timeout_is_shown_once_at_the_next_call(driver):
+    fail_after_the_timeout(driver)
+
+    assert "the device is busy" in driver.prepare("a")
+    assert driver.prepare("a") == ""
+
+
+def test_an_error_after_the_timeout_is_not_shown_to_the_pod_after_an_unprepare(driver):
+    fail_after_the_timeout(driver)
+
+    assert driver.unprepare("a") == ""
+
+    assert driver.prepare("a") == ""
+
+
+def test_an_error_of_the_api_server_after_the_timeout_is_tried_again_at_once(driver):
+    driver.vendor.error = api.ApiError
+    fail_after_the_timeout(driver)
+
+    assert driver.prepare("a") == ""
+
+
+def test_an_error_that_another_call_has_got_is_not_shown_again(driver):
+    driver.vendor.failing = {"prepare a"}
+    patient = hang_in_prepare(driver)
+    assert "still running" in driver.begin("prepare", "a", timeout=BRIEF).error()
+    driver.vendor.failing = set()
+    driver.vendor.release()
+    assert "the device is busy" in patient.error()
+
+    assert driver.prepare("a") == ""
+
+
+def test_an_unprepare_waits_for_the_running_prepare(driver):
+    prepare = hang_in_prepare(driver)
+    unprepare = driver.begin("unprepare", "a")
+    assert "an earlier call for this claim" in driver.begin("unprepare", "a", timeout=BRIEF).error()
+    assert driver.vendor.calls == ["prepare a"]
+
+    driver.vendor.release()
+
+    assert prepare.error() == ""
+    assert unprepare.error() == ""
+    assert driver.vendor.calls == ["prepare a", "unprepare a"]
+    assert driver.holders() == set()
+
+
+def test_an_unprepare_that_the_kubelet_has_given_up_takes_no_device_later(driver):
+    hang_in_prepare(driver)
+    assert "not started yet" in driver.begin("unprepare", "a", timeout=BRIEF).error()
+
+    driver.vendor.release()
+
+    assert driver.prepare("a") == ""
+    assert driver.vendor.calls == ["prepare a"]
+
+
+def wait_for_the_first_scan(driver):
+    """Returns the kubelet's call for "a", once that waits for the first call of ``pools()``."""
+    driver.start(pools=None)
+    driver.server.allocate("a", "gpu-0")
+    call = driver.begin("prepare", "a")
+    until(lambda: "first call of pools()" in driver.begin("prepare", "a", timeout=BRIEF).error())
+    return call
+
+
+def test_a_prepare_waits_for_the_first_scan_of_the_devices(driver):
+    prepare = wait_for_the_first_scan(driver)
+    assert driver.vendor.calls == []
+
+    driver.controller.hardware.set_pools([POOL])
+
+    assert prepare.error() == ""
+
+
+def test_an_unprepare_does_not_wait_for_the_first_scan(driver):
+    prepare = wait_for_the_first_scan(driver)
+
+    assert driver.unprepare("a") == ""
+
+    assert "stopped waiting" in prepare.error()
+    assert "prepare a" not in driver.vendor.calls
+
+
+def test_a_driver_that_stops_does_not_wait_for_the_first_scan(driver):
+    prepare = wait_for_the_first_scan(driver)
+
+    assert driver.controller.stop(60)
+
+    assert "stopped waiting" in prepare.error()
+
+
+def test_a_prepare_that_the_kubelet_has_given_up_ends_before_the_first_scan(driver):
+    driver.start(pools=None)
+    driver.server.allocate("a", "gpu-0")
+
+    assert driver.begin("prepare", "a", timeout=BRIEF).error()
+
+    until(lambda: finished(driver, "prepare", "failed") == 1)
+    assert driver.holders() == set()
+
+
+def test_a_prepare_waits_for_as_long_as_a_busy_api_server_asks(driver):
+    driver.server.allocate("a", "gpu-0")
+    driver.server.refuse(429, headers={"Retry-After": "60"})
+    driver.begin("prepare", "a")
+
+    until(lambda: "which is busy" in driver.begin("prepare", "a", timeout=BRIEF).error())
+
+    assert driver.server.reads_of("a") == 1
+
+
+def test_a_driver_that_stops_finishes_the_running_call_and_rejects_the_queued_one(driver):
+    running = hang_in_prepare(driver)
+    queued = driver.begin("unprepare", "a")
+
+    assert not driver.controller.stop(0), "a call is still running"
+
+    assert "the driver is stopping" in queued.error()
+    driver.vendor.release()
+    assert running.error() == ""
+    assert driver.vendor.calls == ["prepare a"]
+
+
+def test_a_driver_that_stops_still_rolls_back_a_failed_prepare(driver):
+    driver.vendor.SERIALIZE_CALLS = True
+    driver.start()
+    driver.vendor.failing = {"prepare a"}
+    call = hang_in_prepare(driver)
+    driver.controller.stop(0)
+
+    driver.vendor.release()
+
+    assert "the device is busy" in call.error()
+    assert driver.vendor.calls == ["prepare a", "unprepare a"]
+    assert not driver.checkpoint("a").exists()
+
+
+# -- drivers with SERIALIZE_CALLS ------------------------------------------------------------------
+
+
+@pytest.fixture
+def serial(driver):
+    driver.vendor.SERIALIZE_CALLS = True
+    driver.start()
+    return driver
+
+
+def give_up_behind_another_claim(driver, **allocation):
+    """The kubelet's call for "b" times out, while it waits for the vendor's prepare of "a"."""
+    hang_in_prepare(driver)
+    driver.server.allocate("b", "gpu-1", **allocation)
+    call = driver.begin("prepare", "b", timeout=BRIEF)
+    until(driver.checkpoint("b").exists)
+    assert "still running" in call.error()
+    assert driver.vendor.calls == ["prepare a"]
+
+
+def test_a_prepare_goes_on_after_its_timeout_while_a_pod_waits_for_it(serial):
+    give_up_behind_another_claim(serial, pods=["waiting"])
+
+    serial.vendor.release()
+
+    until(serial.cdi_file("b").exists)
+
+
+NOBODY_WAITS = {
+    "the pod is gone": lambda driver: driver.server.allocate("b", "gpu-1"),
+    "another allocation": lambda driver: driver.server.allocate("b", "gpu-2", pods=["next"]),
+    "the claim is deleted": lambda driver: driver.server.claims.pop("b"),
+    "the kubelet asks to unprepare": lambda driver: driver.begin("unprepare", "b"),
+    "the driver stops": lambda driver: driver.controller.stop(0),
+}
+
+
+@pytest.mark.parametrize("case", NOBODY_WAITS)
+def test_a_prepare_that_nobody_waits_for_leaves_the_hardware_alone(serial, case):
+    give_up_behind_another_claim(serial, pods=["waiting"])
+    NOBODY_WAITS[case](serial)
+
+    serial.vendor.release()
+
+    until(lambda: finished(serial, "prepare", "failed") == 1)
+    assert "prepare b" not in serial.vendor.calls
+    assert not serial.checkpoint("b").exists()
+
+
+def test_a_driver_that_stops_leaves_a_waiting_unprepare_to_its_successor(serial):
+    assert serial.prepare("old", "gpu-1") == ""
+    hang_in_prepare(serial)
+    unprepare = serial.begin("unprepare", "old")
+    until(lambda: not serial.checkpoint("old").exists())
+    serial.controller.stop(0)
+
+    serial.vendor.release()
+
+    assert "the driver is stopping" in unprepare.error()
+    assert "unprepare old" not in serial.vendor.calls
+    assert "old" in serial.holders()
+
+
+def test_a_new_pod_waits_for_only_one_of_the_claims_that_are_prepared_again(serial):
+    running = [f"running-{number}" for number in range(3)]
+    for name in running:
+        assert serial.prepare(name, name) == ""
+        serial.vendor.hold(f"prepare {name}")
+    serial.vendor.calls.clear()
+    serial.edits_changed.set()
+    [first] = until(lambda: list(serial.vendor.calls))
+    serial.server.allocate("new", "gpu-0")
+    call = serial.begin("prepare", "new")
+    until(serial.checkpoint("new").exists)
+
+    serial.vendor.release(first)
+
+    assert call.error() == ""
+    assert serial.vendor.calls[:2] == [first, "prepare new"]
+    serial.vendor.release()
+    until(lambda: len(serial.vendor.calls) == 4)
+
+
+def test_an_unprepare_replaces_the_waiting_recovery_of_its_claim(serial):
+    for name in ("a", "b"):
+        assert serial.prepare(name, name) == ""
+        serial.vendor.hold(f"prepare {name}")
+    serial.vendor.calls.clear()
+    serial.edits_changed.set()
+    [first] = until(lambda: list(serial.vendor.calls))
+    waiting = "b" if first == "prepare a" else "a"
+    call = serial.begin("unprepare", waiting)
+    until(lambda: not serial.checkpoint(waiting).exists())
+
+    serial.vendor.release()
+
+    assert call.error() == ""
+    assert serial.vendor.calls == [first, f"unprepare {waiting}"]
+    assert serial.reasons == []
