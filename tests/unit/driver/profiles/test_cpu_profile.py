@@ -132,6 +132,18 @@ def test_containers_get_the_number_of_cpus() -> None:
     assert found == [{"DRA_CPUS_NUMA_1": "2"}, {"DRA_CPUS_NUMA_0": "8"}]
 
 
+@pytest.mark.parametrize("devices", ["numa", "cpu"])
+def test_a_claim_is_prepared_whichever_kind_of_device_is_published_by_now(devices) -> None:
+    found = prepared(profile(topology="2x2", devices=devices), result("cpu-3"), result("numa-0"))
+    assert found == [{"DRA_CPU_3": "1"}, {"DRA_CPUS_NUMA_0": "2"}]
+
+
+def test_a_simulated_topology_has_a_pcie_root_for_each_numa_node(tmp_path: Path) -> None:
+    (pool,) = profile(topology="2x2", pcie="yes", sysfs=str(tmp_path)).pools()
+    first, second = (d.attributes["resource.kubernetes.io/pcieRoot"] for d in pool.devices)
+    assert first != second
+
+
 def test_an_unknown_device_is_named() -> None:
     with pytest.raises(UnknownDevice, match=r"no device 'numa-7' \(devices: numa-0"):
         prepared(profile(topology="1x2"), result("numa-7"))

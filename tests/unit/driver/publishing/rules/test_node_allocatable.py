@@ -104,6 +104,14 @@ def test_mappings_of_136_are_converted_to_137() -> None:
     )
 
 
+def test_a_device_without_resources_does_not_keep_its_neighbour_from_being_converted() -> None:
+    plain = Device(DeviceName("plain"))
+    pool = Pool(PoolName("p"), (plain, *sockets(cpu=BOTH).devices))
+    unchanged, socket = convert(pool, 36).pool.devices
+    assert unchanged == plain
+    assert socket.node_allocatable_136 == {"cpu": NodeAllocatableMapping136("cores", TWO)}
+
+
 def test_which_components_count_resources() -> None:
     assert describe_accounting(35) == "inactive: not supported by Kubernetes 1.35"
     assert describe_accounting(36).startswith("scheduler only")
