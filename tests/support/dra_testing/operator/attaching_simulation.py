@@ -39,6 +39,7 @@ from dra_testing.programs.metric_values import values
 
 T0 = datetime(2026, 1, 1, 12, 0, tzinfo=UTC)
 DRIVER = DriverName("fabric.example.com")
+OTHER_DRIVER = DriverName("network.example.com")
 POOL = PoolName("fabric")
 READY, FAILED = "example.com/attached", "example.com/failed"
 #: Set by a node agent.
@@ -150,6 +151,10 @@ class Server:
         found = self._condition(uid, where, kind)
         return found.reason if found else ""
 
+    def message(self, uid: str, where: DeviceId, kind: str) -> str:
+        found = self._condition(uid, where, kind)
+        return found.message if found else ""
+
     def _condition(self, uid: str, where: DeviceId, kind: str) -> Condition | None:
         """Of the claim's first share, if the device is shared."""
         stored = self.claims[uid]
@@ -253,6 +258,7 @@ class Fabric:
         self.while_attaching: Callable[[], None] = lambda: None
         self.on_removal: Callable[[Item], None] = lambda _: None
         self.calls: list[tuple[float, str, DeviceId]] = []
+        self.requests: list[AttachRequest] = []
 
     def _run_delayed(self) -> None:
         due = [item for at, item in self.delayed if at <= self.clock.seconds]
@@ -265,6 +271,7 @@ class Fabric:
     def attach(self, request: AttachRequest, timeout: float) -> AttachProgress:
         self._run_delayed()
         self.calls.append((self.clock.seconds, "attach", request.device))
+        self.requests.append(request)
         self.while_attaching()
         fault = self.faults.popleft() if self.faults else ""
         if fault == "lose":
@@ -333,9 +340,15 @@ class SimulationHarness:
         self.clock = Clock()
         self.server = Server(self.clock)
         self.fabric = Fabric(self.clock)
+        #: The attachers of other drivers, from the next restart on.
+        self.other_fabrics: dict[DriverName, Fabric] = {}
         self.limits = limits or Limits()
         #: Name of the claim and reason.
         self.events: list[tuple[str, str]] = []
+        #: By reason: the text of the last Event.
+        self.notes: dict[str, str] = {}
+        #: Whether the controller has asked to run before its pause ends.
+        self.is_woken = False
         self.exported = Metrics()
         self.leading = True
         #: The UIDs of claims whose events are held back, while those of other claims arrive.
@@ -359,19 +372,30 @@ class SimulationHarness:
             submit=self.submitted.append,
             evicting_taint=lambda uid: self.evicting_taints.get(uid, ""),
             may_write=lambda: self.leading,
+            wake=self._wake,
         )
         return AttachmentController(attachers, dependencies, self.limits, CLUSTER, namespaces)
+
+    def _wake(self) -> None:
+        self.is_woken = True
 
     def restart(self, namespaces: Iterable[str] = (), *, attaching: bool = True) -> None:
         """Lose all state and running calls, then read all objects."""
         self.submitted.clear()
         self.server.events.clear()
         self._held_back.clear()
-        self.controller = self._create({DRIVER: self.fabric} if attaching else {}, namespaces)
+        attachers = {DRIVER: self.fabric, **self.other_fabrics}
+        self.controller = self._create(attachers if attaching else {}, namespaces)
         for stored in self.server.claims.values():
             self.controller.update(stored.read())
         for taint in self.server.rules.values():
             self._update_rule(taint)
+
+    def add_other_driver(self) -> Fabric:
+        """Restart with a second attacher, for OTHER_DRIVER; returns its fabric."""
+        self.other_fabrics[OTHER_DRIVER] = Fabric(self.clock)
+        self.restart()
+        return self.other_fabrics[OTHER_DRIVER]
 
     def _update_rule(self, taint: TemporaryTaint) -> None:
         rule = taint_rule(taint)
@@ -397,6 +421,7 @@ class SimulationHarness:
         """Run all work that is due now; returns seconds until the next."""
         for _ in range(1000):
             self.deliver()
+            self.is_woken = False
             pause = self.controller.run_due().seconds
             if not self.submitted and not self.server.events and pause > 0:
                 return pause
@@ -416,6 +441,7 @@ class SimulationHarness:
 
     def record(self, subject: Subject, kind: str, reason: str, note: str) -> None:
         self.events.append((subject.name, reason))
+        self.notes[reason] = note
 
     @property
     def metrics(self) -> dict[str, float]:

@@ -78,6 +78,12 @@ def test_a_device_with_external_conditions_only_is_not_attached() -> None:
     assert binding.attach_targets(claim(RESULT), {}) == {}
 
 
+def test_a_device_after_the_shares_of_another_is_a_target() -> None:
+    shares = (replace(RESULT, share_id="a"), replace(RESULT, share_id="b"))
+    last = replace(RESULT, device=DeviceName("y"))
+    assert list(binding.attach_targets(claim(*shares, last), EXTERNAL)) == [DEVICE, last.device_id]
+
+
 def test_all_shares_of_a_device_are_one_target() -> None:
     both = target(replace(RESULT, share_id="a"), replace(RESULT, share_id="b"))
     assert both.shares == ("a", "b")
@@ -124,6 +130,22 @@ def test_the_next_action_follows_from_the_state(
 ) -> None:
     assert binding.next_action(target(), state, failed, late) is action
     assert binding.next_action(None, state, failed, late) is Action.DETACH
+
+
+@pytest.mark.parametrize(
+    ("state", "failed", "action"),
+    [
+        (ConditionState.PENDING, False, Action.REJECT),
+        (ConditionState.READY, False, Action.REJECT),
+        (ConditionState.PENDING, True, Action.FAIL),
+        (ConditionState.FAILED, False, Action.ROLL_BACK),
+        (ConditionState.REJECTED, False, Action.KEEP),
+    ],
+)
+def test_an_evicting_taint_rejects_only_a_device_that_has_not_failed(
+    state: ConditionState, failed: bool, action: Action
+) -> None:
+    assert binding.next_action(target(), state, failed, False, would_be_evicted=True) is action
 
 
 def test_the_deadline_counts_from_the_allocation() -> None:
@@ -222,9 +244,43 @@ def test_an_unchanged_condition_is_not_written() -> None:
     assert binding.condition_update(a_claim(entry(External="False")), DEVICE, condition, NOW) != ()
 
 
+def test_a_condition_is_written_while_any_share_lacks_it() -> None:
+    shares = (replace(RESULT, share_id="a"), replace(RESULT, share_id="b"))
+    half = a_claim(entry("b", External="True"), results=shares)
+    found = binding.condition_update(half, DEVICE, Condition("External", "True", "Found"), NOW)
+    assert [e.share_id for e in found] == ["a", "b"]
+
+
 def test_a_condition_that_the_allocation_does_not_have_is_rejected() -> None:
     with pytest.raises(InvalidValue, match="its conditions: Bad, External, Ready"):
         binding.condition_update(a_claim(), DEVICE, Condition("Unknown", "True"), NOW)
     elsewhere = DEVICE._replace(device=DeviceName("z"))
     with pytest.raises(InvalidValue, match="its conditions: none"):
         binding.condition_update(a_claim(), elsewhere, Condition("External", "True"), NOW)
+
+
+def test_a_condition_of_a_claim_that_has_lost_its_allocation_is_rejected() -> None:
+    deallocated = replace(a_claim(), status=ClaimStatus())
+    with pytest.raises(InvalidValue, match="its conditions: none"):
+        binding.condition_update(deallocated, DEVICE, Condition("External", "True"), NOW)
+
+
+@pytest.mark.parametrize(
+    ("conditions", "missing", "has_failed"),
+    [
+        pytest.param({}, ("Ready", "External"), False, id="no conditions yet"),
+        pytest.param({"Ready": "True", "External": "False"}, ("External",), False, id="one of two"),
+        pytest.param({"Ready": "True", "External": "True"}, (), False, id="ready"),
+        pytest.param({"Ready": "True", "Bad": "False"}, ("External",), False, id="no failure"),
+        pytest.param({"Ready": "True", "Ugly": "True"}, ("External",), True, id="failure"),
+    ],
+)
+def test_a_claim_waits_until_all_conditions_are_true_or_one_failure_is(
+    conditions: dict[str, str], missing: tuple[str, ...], has_failed: bool
+) -> None:
+    pending, failure = binding.binding_state(a_claim(entry(**conditions)), RESULT)
+    assert pending == missing
+    assert (failure is not None) is has_failed
+    cached = replace(claim(RESULT), devices=(entry(**conditions),))
+    assert binding.has_failure(cached) is has_failed
+    assert binding.awaited_drivers(cached) == ({DRIVER} if missing and not has_failed else set())

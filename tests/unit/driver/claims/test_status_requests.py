@@ -141,6 +141,69 @@ def test_other_refusals_of_the_apply_lead_to_no_update(api, status, message, kin
     assert [request.method for request in api.writes] == ["PATCH"]
 
 
+FORBIDDEN = "status.devices: Forbidden: requires associated-node:patch"
+THEIR_CONDITIONS = DEVICE | {"driver": "other.example.com", "conditions": []}
+
+
+def test_a_conflict_with_its_own_earlier_update_leads_to_another(api):
+    api.refuse(409, f'Apply failed with 1 conflict: conflict with "{OF_NODE}"')
+    api.answer(as_protobuf())
+    api.answer(claim())
+    write_data(api, [ENTRY])
+    assert [request.method for request in api.writes] == ["PATCH", "PUT"]
+
+
+@pytest.mark.parametrize("message", [FORBIDDEN, 'resourceclaims "train" is forbidden'])
+def test_an_apply_that_is_forbidden_beside_data_of_another_driver_leads_to_an_update(api, message):
+    api.refuse(422, message)
+    api.answer(claim([ENTRY, THEIRS]))
+    api.answer(as_protobuf())
+    api.answer(claim())
+    write_data(api, [ENTRY])
+    assert [request.method for request in api.writes] == ["PATCH", "PUT"]
+
+
+@pytest.mark.parametrize(
+    "stored",
+    [
+        pytest.param(claim([THEIR_CONDITIONS]), id="only conditions of another driver"),
+        pytest.param({"metadata": METADATA, "status": {}}, id="no devices"),
+        pytest.param({"metadata": METADATA}, id="no status"),
+    ],
+)
+def test_an_apply_that_is_forbidden_without_data_of_others_names_the_missing_right(api, stored):
+    api.refuse(422, FORBIDDEN)
+    api.answer(stored)
+    with pytest.raises(ApiForbidden, match="requires associated-node:patch"):
+        write_data(api, [ENTRY])
+    assert [request.method for request in api.requests] == ["PATCH", "GET"]
+
+
+@pytest.mark.parametrize(
+    ("name", "operation", "methods"),
+    [
+        pytest.param(OF_NODE, "Update", ["PATCH", "GET", "PUT"], id="its own update"),
+        pytest.param(OF_NODE, "Apply", ["PATCH"], id="its own apply"),
+        pytest.param("stranger", "Update", ["PATCH"], id="an update of another manager"),
+    ],
+)
+def test_data_that_an_apply_cannot_remove_is_removed_by_an_update(api, name, operation, methods):
+    fields = [{"manager": name, "operation": operation}]
+    api.answer(claim() | {"metadata": METADATA | {"managedFields": fields}})
+    api.answer(as_protobuf((DRIVER, "old", b"{}")))
+    api.answer(claim())
+    write_data(api, [ENTRY])
+    assert [request.method for request in api.requests] == methods
+
+
+def test_an_invalid_update_is_not_blamed_on_a_missing_right(api):
+    api.answer(IMMUTABLE, 422)
+    api.answer(as_protobuf())
+    api.refuse(422, "status.devices[0].data: Too long")
+    with pytest.raises(ApiInvalid, match="Too long"):
+        write_data(api, [ENTRY])
+
+
 def test_a_forbidden_update_names_the_missing_verbs(api):
     api.answer(IMMUTABLE, 422)
     api.answer(as_protobuf())

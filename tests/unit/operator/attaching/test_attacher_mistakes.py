@@ -11,6 +11,7 @@ from dra_operator.attaching.time_limit import TimeLimitedAttacher
 from dra_testing.operator.attaching_simulation import (
     CLUSTER,
     DRIVER,
+    OTHER_DRIVER,
     READY,
     Fabric,
     Item,
@@ -178,6 +179,28 @@ def test_a_shared_attachment_stays_until_its_owner_ends(harness):
     harness.server.delete_claim(owner)
     harness.run(15)
     assert detached(harness) == [GPU]
+
+
+def test_a_device_of_another_driver_neither_protects_a_leftover_nor_hides_a_wrong_name(harness):
+    harness.add_other_driver()
+    harness.run(1)
+    allocate(harness, result("nic-0", driver=OTHER_DRIVER), result("gpu-0"))
+    harness.fabric.items.append(Item(SPARE, "node-1", OWNER, 0))
+    harness.run(30)
+    assert detached(harness) == []
+    harness.fabric.alias = GPU
+    harness.run(15)
+    assert detached(harness) == [SPARE]
+
+
+def test_a_device_that_is_listed_for_the_claim_that_shares_it_protects_no_leftover(harness):
+    harness.fabric.alias = GPU
+    allocate(harness, result("gpu-0", share="a"))
+    guest = harness.server.allocate("guest", result("gpu-0", share="b"))
+    harness.run(5)
+    harness.fabric.items.append(Item(SPARE, "node-1", replace(OWNER, name="guest", uid=guest), 0))
+    harness.run(15)
+    assert detached(harness) == [SPARE]
 
 
 def attach_and_release(method, value):

@@ -99,3 +99,11 @@ def test_a_ready_claim_keeps_an_attachment_that_it_took_over_before_an_upgrade(h
     harness.server.deallocate(uid)
     harness.run(1)
     assert harness.detached == ["first"]
+
+
+def test_the_attacher_is_not_asked_while_an_ended_share_still_has_the_device(harness):
+    end_unnoticed(harness, allocate(harness, "first", share="a"))
+    second = allocate(harness, "second", share="b")
+    assert {request.owner.name for request in harness.fabric.requests} == {"first"}
+    catch_up(harness)
+    assert harness.fabric.attached(GPU) == [(second, "node-1")]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from dataclasses import replace
-from datetime import datetime
+from datetime import datetime, timedelta
 from itertools import pairwise
 from typing import Any
 from unittest import mock
@@ -14,18 +14,22 @@ import pytest
 import structlog.testing
 
 from dra_core import times
+from dra_core.control.temporary_taints import TemporaryTaint, taint_rule
 from dra_core.errors import ApiForbidden, ApiInvalid, ApiUnavailable
 from dra_core.names import DriverName
 from dra_operator.api import AttachmentOwner, AttachProgress, AttachRequest, RetryLater
 from dra_operator.attaching.interfaces import Limits
 from dra_operator.attaching.time_limit import TimeLimitedAttacher
+from dra_service.kube.claim_status import UpdateForbidden
 from dra_service.process.backoff import Backoff
 from dra_testing.operator.attaching_simulation import (
     CLUSTER,
     DRIVER,
     EXTERNAL,
     FAILED,
+    OTHER_DRIVER,
     READY,
+    T0,
     Item,
     SimulationHarness,
     device,
@@ -133,9 +137,11 @@ def test_attachments_of_other_clusters_and_namespaces_are_kept() -> None:
     harness.fabric.items.append(Item(GPU, "n", elsewhere, 0.0))
     out_of_scope = AttachmentOwner(CLUSTER, "other-namespace", "y", "uid-y")
     harness.fabric.items.append(Item(device("gpu-1"), "n", out_of_scope, 0.0))
+    ended = AttachmentOwner(CLUSTER, "ns", "z", "uid-z")
+    harness.fabric.items.append(Item(device("gpu-2"), "n", ended, 0.0))
     harness.restart(namespaces=["ns"])
     harness.run(60)
-    assert len(harness.fabric.items) == 2
+    assert [item.owner for item in harness.fabric.items] == [elsewhere, out_of_scope]
 
 
 def test_a_device_that_cannot_be_attached_is_tainted_reported_and_detached() -> None:
@@ -309,6 +315,16 @@ def test_the_next_attempt_is_delayed_if_a_tainted_device_is_allocated(served: bo
     assert harness.fabric.items == []
     harness.run(15)
     assert harness.server.status(again, GPU, READY) == "True"
+
+
+def test_the_delay_after_a_failure_leaves_time_to_attach_the_device() -> None:
+    harness, _ = with_claim(Limits(deadline=40.0))
+    harness.fabric.broken.add(GPU)
+    harness.run(1)
+    harness.fabric.broken.clear()
+    uid = harness.server.allocate("c", result("gpu-0"))
+    harness.run(40)
+    assert harness.server.status(uid, GPU, READY) == "True"
 
 
 def test_a_device_that_is_attached_after_the_deadline_is_detached() -> None:
@@ -710,3 +726,279 @@ def test_a_long_retry_after_does_not_delay_a_failure_beyond_the_schedulers_timeo
     harness.server.before_apply = Mock(side_effect=[ApiUnavailable("503", 120.0), None])
     harness.run(60)
     assert harness.server.status(uid, GPU, FAILED) == "True"
+
+
+def test_a_verification_may_return_that_it_is_done() -> None:
+    attacher = TimeLimitedAttacher(Mock(verify=lambda *_: AttachProgress(True)))
+    attacher.verify(Mock(), 60.0)
+
+
+def test_calls_that_hang_take_a_limited_number_of_threads() -> None:
+    end = threading.Event()
+    owner = AttachmentOwner(CLUSTER, "ns", "c", "uid")
+    attacher = TimeLimitedAttacher(Mock(detach=lambda *_: end.wait(60)))
+    with structlog.testing.capture_logs() as late_ends:
+        for number in range(256):
+            with pytest.raises(RetryLater, match="not returned within its timeout"):
+                attacher.detach(device(f"hanging-{number}"), owner, 0)
+        with pytest.raises(RetryLater, match="256 attacher calls are hanging"):
+            attacher.detach(GPU, owner, 0)
+        end.set()
+        wait_for("all calls have ended", lambda: len(late_ends) == 256)
+
+
+def test_the_attachers_progress_is_written_once_for_each_message() -> None:
+    harness, uid = with_claim()
+    harness.fabric.attach = lambda *_: AttachProgress(False, "training the link")
+    harness.fabric = TimeLimitedAttacher(harness.fabric)
+    harness.restart()
+    harness.run(25)
+    assert harness.server.message(uid, GPU, READY) == "training the link"
+    assert len(harness.server.writes) == 1
+
+
+def test_an_attachment_that_appears_after_the_failure_is_detached() -> None:
+    harness, uid = with_claim(Limits(deadline=30.0))
+    harness.fabric.latency = 100.0
+    harness.fabric.faults.append("late")
+    harness.run(40)
+    assert harness.server.status(uid, GPU, FAILED) == "True"
+    harness.run(50)
+    assert harness.fabric.delayed == []
+    assert harness.fabric.items == []
+
+
+def test_a_device_without_binding_conditions_stays_attached_until_its_claim_ends() -> None:
+    harness = SimulationHarness()
+    uid = harness.server.allocate("c", replace(result("gpu-0"), binding_conditions=()))
+    harness.fabric.items.append(Item(GPU, "node-1", AttachmentOwner(CLUSTER, "ns", "c", uid), 0.0))
+    harness.run(60)
+    assert harness.fabric.attached(GPU) == [(uid, "node-1")]
+    harness.server.deallocate(uid)
+    harness.run(20)
+    assert harness.fabric.items == []
+
+
+@pytest.mark.parametrize("owner", ["c", "ended"])
+def test_a_second_attachment_of_a_ready_device_is_removed_without_a_warning(owner: str) -> None:
+    harness = SimulationHarness()
+    harness.server.allocate("c", result("gpu-0"), uid="c")
+    harness.run(10)
+    second = Item(GPU, "node-2", AttachmentOwner(CLUSTER, "ns", owner, owner), 0.0)
+    harness.fabric.items.append(second)
+    harness.run(20)
+    assert harness.fabric.attached(GPU) == [("c", "node-1")]
+    assert "DeviceAttachmentLost" not in reasons(harness)
+
+
+def test_a_leftover_on_another_node_makes_way_for_a_ready_claim_after_a_restart() -> None:
+    harness, uid = with_claim()
+    harness.run(10)
+    ended = AttachmentOwner(CLUSTER, "ns", "ended", "uid-ended")
+    harness.fabric.items = [Item(GPU, "node-2", ended, 0.0)]
+    harness.restart()
+    harness.run(30)
+    assert harness.fabric.attached(GPU) == [(uid, "node-1")]
+
+
+def test_restoring_an_attachment_is_followed_to_its_end() -> None:
+    harness, _ = with_claim()
+    harness.run(10)
+    harness.fabric.items.clear()
+    harness.run(30)
+    (restored,) = harness.fabric.items
+    last_call_at, _, _ = harness.fabric.calls[-1]
+    assert last_call_at >= restored.ready_at
+
+
+def test_a_detach_that_is_stuck_does_not_hide_the_loss_of_another_device() -> None:
+    harness, ended = with_claim()
+    running = harness.server.allocate("running", result("gpu-1"))
+    harness.run(10)
+    harness.fabric.detach = lambda *_: AttachProgress(False)
+    harness.server.deallocate(ended)
+    harness.fabric.items = [item for item in harness.fabric.items if item.device == GPU]
+    harness.run(30)
+    assert harness.fabric.attached(device("gpu-1")) == [(running, "node-1")]
+
+
+def test_each_device_of_a_claim_goes_to_the_attacher_of_its_driver() -> None:
+    harness = SimulationHarness()
+    network = harness.add_other_driver()
+    uid = harness.server.allocate("c", result("nic-0", driver=OTHER_DRIVER), result("gpu-0"))
+    harness.run(60)
+    assert [item.device for item in harness.fabric.items] == [GPU]
+    assert [item.device for item in network.items] == [device("nic-0", OTHER_DRIVER)]
+    assert "DeviceAttachmentLost" not in reasons(harness)
+    harness.server.deallocate(uid)
+    harness.run(1)
+    assert harness.fabric.items == network.items == []
+
+
+def test_a_device_of_another_driver_does_not_hide_a_lost_attachment() -> None:
+    harness = SimulationHarness()
+    harness.add_other_driver()
+    uid = harness.server.allocate("c", result("nic-0", driver=OTHER_DRIVER), result("gpu-0"))
+    harness.run(10)
+    harness.fabric.items.clear()
+    harness.run(30)
+    assert harness.fabric.attached(GPU) == [(uid, "node-1")]
+
+
+def test_a_former_leader_leaves_the_detach_to_its_successor() -> None:
+    harness, uid = with_claim()
+    harness.run(10)
+    harness.leading = False
+    harness.fabric.calls.clear()
+    harness.server.deallocate(uid)
+    harness.run(5)
+    harness.fabric.items.clear()  # by the successor
+    harness.leading = True
+    harness.run(30)
+    assert harness.fabric.calls == []
+
+
+def test_one_failure_taints_once_although_its_report_is_repeated() -> None:
+    harness, _ = with_claim()
+    harness.fabric.broken.add(GPU)
+    harness.server.forbidden = True
+    harness.run(30)
+    assert reasons(harness).count("DeviceTainted") == 1
+
+
+def test_a_taint_that_is_refused_for_a_moment_still_precedes_the_failure() -> None:
+    harness, uid = with_claim()
+    harness.fabric.broken.add(GPU)
+    harness.server.rules_down = True
+    harness.run(0.5)
+    assert harness.server.status(uid, GPU, FAILED) == ""
+    harness.server.rules_down = False
+    harness.run(2)
+    assert harness.server.status(uid, GPU, FAILED) == "True"
+    (rule,) = harness.server.rules
+    assert harness.notes["DeviceTainted"].endswith(f"for 60 s by DeviceTaintRule {rule}")
+
+
+def test_without_the_right_to_taint_the_claim_fails_at_once() -> None:
+    harness, uid = with_claim()
+    harness.fabric.broken.add(GPU)
+    harness.server.create = Mock(side_effect=ApiForbidden("403"))
+    harness.run(0.5)
+    assert harness.server.status(uid, GPU, FAILED) == "True"
+    assert harness.notes["DeviceTainted"] == f"the next attempt to attach {GPU} starts in 60 s"
+
+
+def test_each_taint_expires_at_its_own_time() -> None:
+    harness = SimulationHarness()
+    for name, seconds in (("long", 900), ("short", 30)):
+        harness.server.create(TemporaryTaint(device(name), T0 + timedelta(seconds=seconds)))
+    harness.run(60)
+    assert [taint.device.device for taint in harness.server.rules.values()] == ["long"]
+
+
+def test_a_taint_whose_expiry_an_administrator_has_removed_stays() -> None:
+    harness, _ = with_claim()
+    harness.fabric.broken.add(GPU)
+    harness.run(5)
+    (taint,) = harness.server.rules.values()
+    rule = taint_rule(taint)
+    metadata = replace(rule.metadata, uid=f"uid of {taint.name}")
+    spec = replace(rule.spec, taint=replace(rule.spec.taint, value="until-repaired"))
+    harness.controller.update(replace(rule, metadata=metadata, spec=spec))
+    harness.run(120)
+    assert list(harness.server.rules) == [taint.name]
+
+
+def test_a_write_that_meets_another_change_of_the_claim_is_repeated_at_once() -> None:
+    harness, uid = with_claim()
+
+    def change_a_label() -> None:
+        harness.server.before_apply = Mock()
+        harness.server.touch(uid)
+
+    harness.server.before_apply = change_a_label
+    harness.run_due()
+    assert harness.server.reason(uid, GPU, READY) == "Attaching"
+    assert harness.metrics["claim_condition_writes_total/waiting/conflict"] == 1
+
+
+@pytest.mark.parametrize(
+    ("refused_from", "latency"),
+    [pytest.param(0, 100.0, id="progress"), pytest.param(1, 3.0, id="ready")],
+)
+def test_each_allocation_with_a_refused_write_has_an_event(refused_from, latency) -> None:
+    harness = SimulationHarness()
+    harness.fabric.latency = latency
+    for node in ("node-1", "node-2"):
+        harness.server.forbidden = False
+        harness.server.allocate("c", result("gpu-0"), node=node)
+        if refused_from:
+            harness.run(refused_from)
+        harness.server.forbidden = True
+        harness.run(5)
+    assert reasons(harness).count("DeviceConditionRefused") == 2
+
+
+@pytest.mark.parametrize(
+    ("error", "verb"), [(ApiForbidden("403"), "patch"), (UpdateForbidden("403"), "update")]
+)
+def test_the_log_names_the_verb_that_the_operator_lacks(error, verb) -> None:
+    harness, _ = with_claim()
+    harness.server.before_apply = Mock(side_effect=error)
+    with structlog.testing.capture_logs() as logs:
+        harness.run(5)
+    (permission,) = (line["permission"] for line in logs if "permission" in line)
+    assert f"arbitrary-node:{verb} on resourceclaims/driver" in permission
+
+
+def test_a_withdrawal_counts_if_only_the_next_allocation_is_seen() -> None:
+    harness = SimulationHarness()
+    harness.fabric.latency = 100.0
+    for _ in range(3):
+        harness.server.allocate("c", result("gpu-0"))
+        harness.run(5)
+    assert reasons(harness).count("DeviceAllocationWithdrawn") == 1
+
+
+def test_withdrawals_count_again_after_an_allocation_that_has_failed() -> None:
+    harness = SimulationHarness()
+    harness.fabric.latency = 100.0
+    harness.fabric.broken.add(device("broken"))
+    for name in ("broken", "gpu-0", "gpu-0"):
+        uid = harness.server.allocate("c", result(name))
+        harness.run(5)
+        harness.server.deallocate(uid)
+        harness.run(5)
+    assert reasons(harness).count("DeviceAllocationWithdrawn") == 1
+
+
+@pytest.mark.parametrize("state", ["ready", "failed without a failure condition", "delayed"])
+def test_the_end_of_an_allocation_that_is_not_being_attached_is_no_withdrawal(state) -> None:
+    harness = SimulationHarness()
+    if state != "ready":
+        harness.fabric.broken.add(GPU)
+    pause = 300 if state == "failed without a failure condition" else 1
+    for _ in range(3):
+        uid = harness.server.allocate("c", result("gpu-0", failures=()))
+        harness.run(5)
+        harness.server.deallocate(uid)
+        harness.run(pause)
+    assert "DeviceAllocationWithdrawn" not in reasons(harness)
+
+
+CHANGES = {
+    "new claim": lambda harness, _: harness.server.allocate("new", result("gpu-1")),
+    "deallocation": lambda harness, uid: harness.server.deallocate(uid),
+    "deletion": lambda harness, uid: harness.server.delete_claim(uid),
+    "taint": lambda harness, uid: harness.controller.note_taints([uid]),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_a_change_ends_the_pause_of_the_controller(change: str) -> None:
+    harness, uid = with_claim()
+    harness.run(10)
+    assert not harness.is_woken
+    CHANGES[change](harness, uid)
+    harness.deliver()
+    assert harness.is_woken
