@@ -58,9 +58,10 @@ class Metrics(MetricSet):
         )
         self.devices = self.gauge(
             "devices",
-            "Devices by state: present (returned by pools(), or moved into a pod as its network "
-            "interface), withdrawn (the same, while the driver cannot prepare claims), invalid, "
-            "or vanished (in use, but no longer returned). "
+            "Devices by state: present, withdrawn, invalid or vanished. A device is present if "
+            "pools() returns it, or if it has moved into a pod as a network interface. It counts "
+            "as withdrawn instead while the driver cannot prepare claims. It has vanished if it "
+            "is in use, but no longer returned. "
             "All are 0 unless this instance is the publisher.",
             "driver",
             "node",
@@ -94,7 +95,8 @@ class Metrics(MetricSet):
         )
         self.devices_rejected = self.gauge(
             "publisher_devices_rejected",
-            "Devices of a pool that cannot be published, by origin of the rejection.",
+            "Devices of a pool that cannot be published, by what has rejected them: validation, "
+            "server or retention.",
             "pool",
             "by",
         )

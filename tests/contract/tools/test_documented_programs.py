@@ -60,6 +60,14 @@ def test_the_driver_of_the_readme_gives_a_container_two_devices(folder):
 
 
 @pytest.mark.slow
+def test_the_sandboxs_example_of_a_test_passes_with_the_files_of_the_readme(folder):
+    save("docs/build/sandbox.md", "test_my_driver.py", folder)
+    (folder / "manifests").symlink_to(REPOSITORY / "manifests")
+    run = python(folder, "-m", "pytest", "test_my_driver.py")
+    assert run.returncode == 0, run.stdout + run.stderr
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DRIVERS)
 def test_a_driver_with_several_devices_passes_all_checks(folder, name):
     add_second_device(folder)
