@@ -45,8 +45,22 @@ def test_a_finished_pod_whose_claim_is_allocated_elsewhere_does_not(is_published
     assert phase_of_drain(finished, ELSEWHERE, user=ELSEWHERE, is_published=is_published) == "Done"
 
 
+STILL_USING = {
+    "running": ON_NODE,
+    "terminating": replace(ON_NODE, deleting=True),
+    "terminating, with its containers ended": replace(ON_NODE, deleting=True, finished=True),
+    "its generated claim has lost its owner": replace(
+        ON_NODE, claims=(PodClaim("nightly", generated=True),)
+    ),
+}
+
+
 @each_slice
-@pytest.mark.parametrize("deleting", [False, True], ids=["running", "terminating"])
-def test_a_pod_that_still_uses_its_device_does(deleting, is_published):
-    pod = replace(ON_NODE, deleting=deleting)
+@pytest.mark.parametrize("case", STILL_USING)
+def test_a_pod_that_still_uses_its_device_does(case, is_published):
+    pod = STILL_USING[case]
     assert phase_of_drain(pod, user=pod, is_published=is_published) == "Pending"
+
+
+def test_a_running_pod_whose_claim_was_taken_from_it_does():
+    assert phase_of_drain(ON_NODE, ELSEWHERE, user=ELSEWHERE, is_published=True) == "Pending"
