@@ -167,6 +167,7 @@ def test_an_apply_that_is_forbidden_beside_data_of_another_driver_leads_to_an_up
     "stored",
     [
         pytest.param(claim([THEIR_CONDITIONS]), id="only conditions of another driver"),
+        pytest.param(claim([ENTRY]), id="only its own data"),
         pytest.param({"metadata": METADATA, "status": {}}, id="no devices"),
         pytest.param({"metadata": METADATA}, id="no status"),
     ],

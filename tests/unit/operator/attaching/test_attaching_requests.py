@@ -178,7 +178,7 @@ def test_a_condition_of_another_field_manager_is_kept_and_reported(operator):
 def test_a_new_taint_fails_a_ready_device_until_its_pod_is_bound(operator, source, node, expected):
     spec = builders.pod_spec(builders.from_claim("c"), nodeName=node)
     operator.store.handle(PODS, "ADDED", builders.pod("p", spec, namespace="default", uid="p"))
-    operator.run(2)
+    operator.run(5)
     taint = builders.taint(timeAdded="2026-01-01T00:00:00Z")
     if source == RULES:
         tainting = builders.taint_rule("broken", {"driver": DRIVER}, taint)

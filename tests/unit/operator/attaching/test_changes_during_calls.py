@@ -68,6 +68,7 @@ def test_an_answer_that_is_older_than_the_end_of_the_claim_keeps_nothing_attache
     harness.run(1)
 
     def end():
+        harness.server.events.clear()  # a new list skips the versions before the last
         getattr(harness.server, ending)(uid)
         harness.deliver()
 

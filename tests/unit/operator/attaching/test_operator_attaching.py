@@ -558,6 +558,15 @@ def test_a_device_is_tainted_if_a_node_agent_reports_a_failure() -> None:
     assert harness.fabric.items == []
 
 
+def test_a_failure_that_a_node_agent_reports_for_an_attached_device_taints_it_at_once() -> None:
+    harness = SimulationHarness()
+    uid = harness.server.allocate("c", result("gpu-0", failures=(FAILED, EXTERNAL)))
+    harness.run(5)
+    harness.server.set(uid, GPU, EXTERNAL, "True")
+    harness.run_due()
+    assert len(harness.server.rules) == 1
+
+
 def test_a_missing_permission_does_not_cause_many_requests() -> None:
     harness = SimulationHarness()
     harness.server.forbidden = True
