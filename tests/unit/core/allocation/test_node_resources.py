@@ -203,8 +203,9 @@ def test_138_adds_the_overhead_of_containers_as_it_adds_their_requests(case):
     assert status["limits"] == {"cpu": limit}
 
 
-def test_138_adds_up_all_needs_of_a_device():
-    (status,) = attempt(pod(), claim("a", result("mixed")), minor=38).statuses
+def test_138_counts_the_other_needs_of_a_device_once_for_all_containers():
+    subject = pod(container("x", "a"), container("y", "a"))
+    (status,) = attempt(subject, claim("a", result("mixed")), minor=38).statuses
     total = {"cpu": "2", "memory": str(2**30)}
     assert status == {"requests": total, "limits": total}
 
