@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import asdict
 from typing import ClassVar, Final
@@ -41,7 +42,7 @@ class FabricAttacher:
         url = options.pop("url", "http://127.0.0.1:8600")
         pool = options.pop("pool", "fabric")
         if options:
-            key = next(iter(options)).partition(":")[0]  # the rest may be a password
+            key = re.split(r"[:\s]", next(iter(options)))[0]  # the rest may be a password
             raise InvalidValue(f"attacher fabric: unknown option {key!r}; use url or pool")
         try:
             self._client = Client(url)

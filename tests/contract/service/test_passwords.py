@@ -133,7 +133,11 @@ MALFORMED_OPTIONS = {
     "a colon": ("driver", f"--option=token:{SECRET}", "'token:***'"),
     "a colon and base64": ("driver", f"--option=token:{SECRET}==", "'token:***'"),
     "no name": ("driver", f"--option=={SECRET}", "'=***'"),
-    "no flag": ("driver", f"url=https://me:{SECRET}@host", "url=https://***@host"),
+    "no flag": ("driver", f"url=https://me:{SECRET}@host", "(url=***)"),
+    "no flag and no URL": ("driver", f"token={SECRET}", "(token=***)"),
+    "a stray URL without a scheme": ("driver", f"me:{SECRET}@host", "(***@host)"),
+    "a stray URL with a space": ("operator", f"http://me:{SECRET} x@host", "(http://***@host)"),
+    "a stray path": ("driver", "/etc/driver.yaml", "(/etc/driver.yaml)"),
     "another invalid value": ("driver", "--option=count=x", "count='x'"),
     "no driver": ("operator", f"--attacher-option=token={SECRET}", "'token=***'"),
     "only a URL": (
@@ -151,6 +155,20 @@ MALFORMED_OPTIONS = {
 def test_a_malformed_option_is_shown_by_its_key(program, argument, shown):
     message = refusal(program, argument)
     assert shown in message
+    assert SECRET not in message
+
+
+SPLIT_OPTIONS = {
+    "a space for the equals sign": ("driver", f"--option token {SECRET}"),
+    "a space in the value": ("driver", f"--option=token=my {SECRET}"),
+    "a space after the driver": ("operator", f"--attacher-option d.io token={SECRET}"),
+}
+
+
+@pytest.mark.parametrize(("program", "arguments"), SPLIT_OPTIONS.values(), ids=SPLIT_OPTIONS)
+def test_the_rest_of_an_option_that_the_shell_has_split_is_hidden(program, arguments):
+    message = refusal(program, *arguments.split())
+    assert "(*** after --" in message
     assert SECRET not in message
 
 

@@ -168,6 +168,7 @@ def test_an_unreachable_manager_is_retried(manager: FabricProcess, attacher: Att
         ({}, {DRIVER: {"url": "x"}}, "also needs --attacher"),
         ({DRIVER: "fabric"}, {DRIVER: {"url": "x"}}, "'x' is not valid; use http://HOST:PORT"),
         ({DRIVER: "fabric"}, {DRIVER: {"port": "1"}}, "unknown option 'port'; use url or pool"),
+        ({DRIVER: "fabric"}, {DRIVER: {"token hunter2": "="}}, "unknown option 'token'; use"),
     ],
 )
 def test_invalid_settings_are_explained(
