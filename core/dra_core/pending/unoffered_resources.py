@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator
 from dataclasses import replace
 from typing import Final
 
+from dra_core.allocation.explaining import host_sets
 from dra_core.allocation.explaining.explanation import RESTORE_CLASS
 from dra_core.allocation.placement.extended_resources import dropped_name, implied_class
 from dra_core.allocation.placement.feasible_nodes import SchedulingContext
@@ -85,6 +86,9 @@ def _hints(name: str, known: Collection[str], siblings: list[str], cluster: Clus
         return f"{hints}; did you mean {similar[0]}?"
     if not hints:
         return "; create such a class"
-    if not lacks_class and any(f".{other}".endswith(f".{domain}") for other in publishing):
+    if lacks_class:
+        return hints
+    has_driver = any(f".{other}".endswith(f".{domain}") for other in publishing)
+    if has_driver or host_sets.is_published(short_name, cluster.devices):
         hints += "; for the devices of a DRA driver, create such a class"
     return hints

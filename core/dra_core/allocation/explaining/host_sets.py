@@ -1,4 +1,4 @@
-"""Recognises a DeviceClass of the ``host`` profile whose hardware no node has."""
+"""Tells whether any node has the hardware of a device set of the ``host`` profile."""
 
 from __future__ import annotations
 
@@ -29,6 +29,16 @@ def absent_set(device_class: DeviceClass, devices: Devices) -> str:
         if match and _lacks_set(match["driver"], match["set"], devices):
             return match["set"]
     return ""
+
+
+def is_published(name: str, devices: Devices) -> bool:
+    """Returns whether some node has a device of the set with this name."""
+    for pool in devices.pools():
+        for item in pool.devices:
+            is_in_set = item.device.attributes.get("set") == name
+            if is_in_set and cards.is_of_host(pool.id[0], item.device):
+                return True
+    return False
 
 
 def _lacks_set(driver: str, name: str, devices: Devices) -> bool:

@@ -150,6 +150,14 @@ def test_a_new_class_stays_a_choice_beside_a_driver_of_the_domain(explain):
     assert text.endswith("for the devices of a DRA driver, create such a class\n")
 
 
+@pytest.mark.parametrize(("published", "helps"), [("stick", True), ("fuse", False)])
+def test_a_new_class_stays_a_choice_if_a_host_set_has_the_name(explain, published, helps):
+    objects = [node({"devic.es/kvm": "1"}), UNRELATED_CLASS, host_slice(published)]
+    text = explain(*objects, with_limit("devic.es/stick"))
+    assert "nodes offer devic.es/kvm" in text
+    assert ("create such a class" in text) is helps
+
+
 # -- a class without extendedResourceName ----------------------------------------------------------
 
 
