@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from dra_core.control.eviction import combine, decide, outlasts
+from dra_core.control.eviction import avoidable_cause, combine, decide, outlasts
 from dra_core.model.claims import AllocationResult, Consumer
 from dra_core.model.devices import DeviceId
 from dra_core.model.reduced import ClaimInUse, Controller, Pod, PodClaim
@@ -143,6 +143,18 @@ GROUP = (Consumer("podgroups", "g", "u-g", api_group="scheduling.k8s.io"),)
             a_claim(controller=BY_GROUP),
             "was generated for another pod",
         ),
+        pytest.param(
+            a_pod(group="g", claims=MADE),
+            a_claim(controller=replace(BY_GROUP, api_group="example.com")),
+            "was generated for another pod",
+            id="owned by a PodGroup of another API",
+        ),
+        pytest.param(
+            a_pod(group="g", claims=MADE),
+            a_claim(controller=replace(BY_GROUP, kind="Workload")),
+            "was generated for another pod",
+            id="owned by a namesake of its PodGroup",
+        ),
         (a_pod(uid="u9", group="g"), a_claim(reserved_for=GROUP), ""),
         (a_pod(uid="u9", group="h"), a_claim(reserved_for=GROUP), "is not in status.reservedFor"),
         (a_pod(uid="u9"), a_claim(reserved_for=GROUP), "is not in status.reservedFor"),
@@ -211,3 +223,40 @@ def test_a_pod_without_tainted_devices_is_not_evicted() -> None:
 def test_which_claims_outlast_their_pod(generated, owner, is_kept):
     claim = a_claim(controller=Controller("", owner, "web", "u1") if owner else None)
     assert outlasts(claim, a_pod(claims=(PodClaim("c", generated),))) is is_kept
+
+
+def test_a_generated_claim_does_not_outlast_a_pod_that_also_has_a_named_one():
+    pod = a_pod(claims=(*MADE, PodClaim("shared")))
+    assert not outlasts(a_claim(controller=BY_POD), pod)
+
+
+def test_a_named_claim_outlasts_a_pod_that_also_has_a_generated_one():
+    pod = a_pod(claims=(PodClaim("c"), PodClaim("own", generated=True)))
+    assert outlasts(a_claim(), pod)
+
+
+def test_the_reason_why_a_pod_stays_is_about_its_tainted_claim():
+    pod = a_pod(claims=(PodClaim("clean"), PodClaim("c")))
+    decisions = [
+        *decide(a_claim(name="clean"), [pod], lambda _: []),
+        *decide(a_claim(reserved_for=()), [pod], lambda _: [a_taint()]),
+    ]
+    assert combine(pod, decisions).reason == "pod is not in status.reservedFor of claim ns/c"
+
+
+@pytest.mark.parametrize(
+    ("taint", "tolerations", "is_avoidable"),
+    [
+        pytest.param(a_taint(), [], True, id="not tolerated"),
+        pytest.param(a_taint(), [tolerating("other")], True, id="another taint is tolerated"),
+        pytest.param(a_taint(), [tolerating("other"), tolerating()], False, id="tolerated"),
+        pytest.param(a_taint(), [tolerating(seconds=0)], False, id="toleration has expired"),
+        pytest.param(a_taint(effect="NoSchedule"), [], False, id="evicts nobody"),
+    ],
+)
+def test_a_new_allocation_avoids_only_evicting_taints_that_the_scheduler_minds(
+    taint, tolerations, is_avoidable
+):
+    claim = a_claim(result("healthy"), result("d", *tolerations))
+    cause = avoidable_cause(claim, lambda device: [taint] if device.device == "d" else [])
+    assert (cause is not None) is is_avoidable

@@ -10,6 +10,8 @@ from unittest.mock import Mock
 import pytest
 
 from dra_core.model.claims import AllocationResult, Consumer
+from dra_core.model.devices import DeviceId
+from dra_core.model.health import UnhealthyResource
 from dra_core.model.objects import Metadata
 from dra_core.model.reduced import ClaimInUse, Controller, Pod, PodClaim, SliceTaints
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, DeviceTaintSelector, RuleSpec
@@ -23,6 +25,7 @@ from dra_testing.programs import work
 T0 = datetime(2026, 1, 1, 12, 0, tzinfo=UTC)
 DRIVER, POOL = DriverName("a.example.com"), PoolName("p")
 TAINT = DeviceTaint("k", "NoExecute", "", T0)
+OTHER_TAINT = DeviceTaint("other", "NoSchedule", "", T0)
 
 
 def a_pod(uid: str = "u1", claim: str = "c", **other: Any) -> Pod:
@@ -53,6 +56,24 @@ def cluster(*items: Any) -> ClusterCache:
     for item in items:
         made.update(item)
     return made
+
+
+def device(name: str, pool: str = POOL, driver: str = DRIVER) -> DeviceId:
+    return DeviceId(DriverName(driver), PoolName(pool), DeviceName(name))
+
+
+def pod_with_claim(uid: str, used: DeviceId, **pod: Any) -> tuple[Pod, ClaimInUse]:
+    claim = a_claim(uid, uid=uid, name=uid, results=(AllocationResult("r", *used),))
+    return a_pod(uid, claim=uid, **pod), claim
+
+
+def three_pools() -> ClusterCache:
+    """Each has a device "d" with a pod, which is named after the driver and the pool."""
+    return cluster(
+        *pod_with_claim("a/p", device("d")),
+        *pod_with_claim("a/q", device("d", pool="q")),
+        *pod_with_claim("b/p", device("d", driver="b.example.com")),
+    )
 
 
 def evict_at(cache: ClusterCache, uid: str = "u1") -> datetime | None:
@@ -218,3 +239,158 @@ def test_a_large_pool_without_taints_is_not_read_for_each_slice(monkeypatch: Any
     assert cache.update(a_slice("d", uid="s7", count=100)) == {"u1"}
     assert cache.update(a_slice(uid="s7", count=100)) == {"u1"}
     assert evict_at(cache) is None
+
+
+@pytest.mark.parametrize(
+    ("driver", "pool", "pods"),
+    [
+        pytest.param("", "", {"a/p", "a/q", "b/p"}, id="all"),
+        pytest.param(DRIVER, "", {"a/p", "a/q"}, id="a driver"),
+        pytest.param("", POOL, {"a/p", "b/p"}, id="a pool of any driver"),
+        pytest.param(DRIVER, POOL, {"a/p"}, id="a pool of one driver"),
+        pytest.param(DRIVER, "unknown", set(), id="an unknown pool"),
+    ],
+)
+def test_drains_and_rules_select_devices_by_driver_and_pool(driver, pool, pods):
+    cache = three_pools()
+    assert cache.pods_with(cache.allocated_devices(driver, pool)) == pods
+    assert cache.update(a_rule(driver=driver or None, pool=pool or None)) == pods
+
+
+def test_a_rule_whose_selector_says_not_all_evicts_nobody():
+    cache = cluster(a_pod(), a_claim("u1"), a_slice(), rule := a_rule(all=False))
+    assert evict_at(cache) is None
+    assert cache.preview(rule) == RulePreview(published=0, allocated=0, pods=0, namespaces=0)
+
+
+def test_a_preview_counts_a_whole_pool_and_a_pod_of_which_one_claim_is_selected():
+    pod = a_pod(claims=(PodClaim("c"), PodClaim("elsewhere")))
+    results = (AllocationResult("r", *device("d", pool="q")),)
+    elsewhere = a_claim("u1", uid="c2", name="elsewhere", results=results)
+    cache = cluster(pod, a_claim("u1"), elsewhere, a_slice())
+    expected = RulePreview(published=2, allocated=1, pods=1, namespaces=1)
+    assert cache.preview(a_rule(pool=POOL)) == expected
+
+
+def test_published_pools_are_selected_by_driver_and_name():
+    other_pool = replace(a_slice(uid="s2"), pool=PoolName("q"))
+    other_driver = replace(a_slice(uid="s3"), driver=DriverName("b.example.com"))
+    cache = cluster(a_slice(), other_pool, other_driver)
+    assert [pool.id for pool in cache.pools(DRIVER, POOL)] == [(DRIVER, POOL)]
+    assert len(cache.pools()) == 3
+
+
+def test_a_pool_that_is_not_published_has_no_slices_and_no_node():
+    cache = cluster(replace(a_slice(), node="n"))
+    assert cache.node_of((DRIVER, POOL)) == "n"
+    cache.remove(SLICES, "s1")
+    assert cache.node_of((DRIVER, POOL)) == ""
+    assert cache.pool((DRIVER, POOL)).slices == ()
+
+
+# -- what drains, repairs and attachments ask
+def test_a_device_is_used_by_the_pods_that_its_claim_is_reserved_for():
+    claim = a_claim("running", "terminating")
+    pods = [a_pod("running"), a_pod("terminating", deleting=True), a_pod("not reserved")]
+    ((found, users),) = cluster(claim, *pods).uses({device("d")})
+    assert found == claim
+    assert {pod.uid for pod in users} == {"running", "terminating"}
+
+
+def test_admin_access_does_not_use_a_device():
+    monitor = AllocationResult("r", *device("d"), admin_access=True)
+    assert cluster(a_pod(), a_claim("u1", results=(monitor,))).uses({device("d")}) == []
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_overdue"),
+    [
+        pytest.param([], False, id="running"),
+        pytest.param([{"deleting": True}], True, id="terminating"),
+        pytest.param([{"deleting": True, "finished": True}], False, id="containers have ended"),
+        pytest.param([{"deleting": True}, {}], False, id="restored from a backup of etcd"),
+    ],
+)
+def test_only_a_pod_that_still_terminates_becomes_overdue(changes, is_overdue):
+    now = T0
+    cache = ClusterCache(lambda: now)
+    for item in (a_slice(), a_claim("u1"), a_pod(), *(a_pod(**change) for change in changes)):
+        cache.update(item)
+    now += timedelta(hours=1)
+    assert bool(cache.overdue_terminations()) is is_overdue
+    assert bool(cache.state_of(cache.pool((DRIVER, POOL))).overdue_pods) is is_overdue
+
+
+@pytest.mark.parametrize(
+    ("sources", "names"),
+    [
+        pytest.param([a_slice("d")], {"d"}, id="a slice"),
+        pytest.param([a_slice(), a_rule(device="d")], {"d"}, id="a rule for a device"),
+        pytest.param([a_slice(), a_rule(pool=POOL)], {"d", "e"}, id="a rule for a pool"),
+        pytest.param([a_slice(), a_rule(device="x")], set(), id="an unpublished device"),
+        pytest.param([a_slice(), a_rule(taint=OTHER_TAINT)], set(), id="a rule with another key"),
+        pytest.param(
+            [replace(a_slice(), taints={"d": (OTHER_TAINT, TAINT), "e": (OTHER_TAINT,)})],
+            {"d"},
+            id="a slice with several keys",
+        ),
+    ],
+)
+def test_devices_are_found_by_the_key_of_their_taint(sources, names):
+    tainted = cluster(*sources).tainted_devices(lambda key: key == TAINT.key)
+    assert tainted == set(map(device, names))
+
+
+def test_a_rule_whose_key_has_changed_is_no_longer_found_by_the_old_one():
+    cache = cluster(a_slice(), a_rule(), a_rule(taint=OTHER_TAINT))
+    assert cache.tainted_devices(lambda key: key == TAINT.key) == set()
+
+
+def test_the_state_of_a_pool_has_the_taints_of_rules_for_a_device_and_for_all():
+    cache = cluster(a_slice(), a_rule("one", device="d"), a_rule("all", taint=OTHER_TAINT))
+    state = cache.state_of(cache.pool((DRIVER, POOL)))
+    assert [item.taint for item in state.taints_of(device("d"))] == [TAINT, OTHER_TAINT]
+    assert [item.taint for item in state.taints_of(device("e"))] == [OTHER_TAINT]
+
+
+def unhealthy_pod():
+    return a_pod(unhealthy=(UnhealthyResource("c", "", f"{DRIVER}/{POOL}/d", "too hot"),))
+
+
+@pytest.mark.parametrize(
+    ("claims", "expected"),
+    [
+        pytest.param([a_claim("u1")], {device("d"): "too hot"}, id="its claim"),
+        pytest.param([a_claim("u2")], {}, id="the claim has gone to another pod"),
+        pytest.param([], {}, id="the claim is deleted"),
+    ],
+)
+def test_a_pod_can_call_only_a_device_that_it_uses_unhealthy(claims, expected):
+    assert cluster(unhealthy_pod(), *claims).unhealthy_devices() == expected
+
+
+def test_a_report_about_health_ends_with_its_pod():
+    cache = cluster(unhealthy_pod(), a_claim("u1"))
+    cache.remove(PODS, "u1")
+    assert cache.unhealthy_devices() == {}
+
+
+@pytest.mark.parametrize(
+    ("pods", "is_avoidable"),
+    [
+        pytest.param([a_pod(node="")], True, id="a waiting pod"),
+        pytest.param([a_pod(node=""), a_pod("u2")], False, id="a waiting and a running pod"),
+        pytest.param([a_pod(finished=True)], False, id="a finished pod"),
+        pytest.param([], False, id="no pod"),
+    ],
+)
+def test_a_tainted_allocation_is_given_up_only_while_all_its_pods_wait(pods, is_avoidable):
+    cache = cluster(a_claim("u1", "u2"), a_rule(device="d"), *pods)
+    assert (cache.avoidable_taint("c1") is not None) is is_avoidable
+
+
+def test_a_deleted_claim_of_a_waiting_pod_has_no_taint_to_avoid():
+    cache = cluster(a_pod(node=""), a_claim("u1"), a_rule(device="d"))
+    pods = cache.remove(CLAIMS, "c1")
+    assert cache.claims_of_unbound_pods(pods) == set()
+    assert cache.avoidable_taint("c1") is None

@@ -87,6 +87,24 @@ def test_no_request_can_reach_a_new_pod_of_the_same_name():
     assert condition.items() >= expected.items()
 
 
+@pytest.mark.parametrize(
+    ("waits_for_kubelet", "lacks_grace", "seconds"),
+    [
+        pytest.param(True, True, 1, id="a drain, no grace period"),
+        pytest.param(True, False, None, id="a drain, usual grace period"),
+        pytest.param(False, True, None, id="a taint, no grace period"),
+    ],
+)
+def test_only_a_drain_changes_a_grace_period_and_only_one_of_zero(
+    waits_for_kubelet, lacks_grace, seconds
+):
+    api = Api(None)
+    pod = Pod("ns", "p", PodUID("u"), lacks_grace=lacks_grace)
+    PodClient(api, waits_for_kubelet=waits_for_kubelet).evict(pod)
+    ((_, eviction),) = api.sent
+    assert eviction["deleteOptions"].get("gracePeriodSeconds") == seconds
+
+
 class Server:
     """Counts requests; the clock is set by hand."""
 

@@ -47,10 +47,10 @@ from dra_operator.eviction.rule_conditions import EvictionProgress, in_progress
 from dra_operator.eviction.stuck_objects import DRIVER_MISSING, STILL_ALLOCATED, STUCK
 from dra_operator.process.interfaces import Dependencies, EvictionRefused, Mode, Subject
 from dra_operator.process.metrics import Metrics
-from dra_operator.process.resources import PODS, RULES, SLICES
+from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
 from dra_service.process.backoff import Backoff, RateLimiter
 from dra_testing.objects import builders
-from dra_testing.programs.metric_values import values
+from dra_testing.programs.metric_values import total, values
 
 T0 = datetime(2026, 1, 1, 12, 0, tzinfo=UTC)
 DRIVER, POOL = DriverName("a.example.com"), PoolName("p")
@@ -118,8 +118,8 @@ class Harness:
     def delete(self, pod: Pod) -> None:
         self._call("delete", pod)
 
-    def has_taint(self, cause: Cause) -> bool:  # noqa: ARG002
-        return self.taint_exists
+    def has_taint(self, cause: Cause) -> bool:
+        return self.taint_exists and cause.taint in self.store.cluster.taints_of(cause.device)
 
     def record(self, subject: Subject, kind: str, reason: str, note: str) -> None:
         self.events.append((subject.uid, reason))
@@ -151,6 +151,7 @@ class Harness:
             pause = 0.0 if self.woken else max(pause, 0.001)
             if self.seconds + pause > end:
                 self.seconds = end
+                assert not total(self.exported.unexpected_errors_total), "a bug was only logged"
                 return
             self.seconds += pause
         raise AssertionError("the main loop never pauses")
@@ -192,6 +193,12 @@ def a_rule(uid: str = "r1", since: float = 0.0, **selector: Any) -> DeviceTaintR
     return DeviceTaintRule(
         Metadata(name=uid, uid=uid), RuleSpec(taint, DeviceTaintSelector(**selector))
     )
+
+
+def a_rule_with_key(key: str, since: float = 0.0) -> DeviceTaintRule:
+    """Another taint than that of :func:`a_rule`, on all devices."""
+    rule = a_rule(key, since)
+    return replace(rule, spec=replace(rule.spec, taint=replace(rule.spec.taint, key=key)))
 
 
 def for_seconds(seconds: int | None) -> DeviceToleration:
@@ -301,6 +308,15 @@ def test_a_change_moves_a_scheduled_eviction_and_wakes_the_controller(change, at
     assert harness.times() == [at]
 
 
+def test_a_taint_that_is_added_anew_puts_a_scheduled_eviction_off():
+    harness = Harness()
+    harness.update(a_pod(), a_claim("u1", toleration=for_seconds(60)), a_rule())
+    harness.run(30)
+    harness.update(a_rule(since=30.0))
+    harness.run(200)
+    assert harness.times() == [90.0]
+
+
 def test_a_scheduled_eviction_follows_the_changes_of_its_pod():
     harness = Harness()
     evicted = []
@@ -324,6 +340,16 @@ def test_a_second_taint_can_evict_earlier() -> None:
     harness.update(other)
     harness.run(100)
     assert harness.times() == [10.0]
+
+
+def test_an_eviction_stays_on_time_when_the_driver_replaces_the_tainted_slice():
+    harness = Harness()
+    harness.update(a_pod(), a_claim("u1", toleration=for_seconds(60)), a_tainted_slice("s1"))
+    harness.run(30)
+    harness.update(a_tainted_slice("s2"))
+    harness.store.remove(SLICES, ["s1"])
+    harness.run(100)
+    assert harness.times() == [60.0]
 
 
 def test_a_repeated_list_neither_delays_nor_repeats_an_eviction() -> None:
@@ -350,6 +376,15 @@ def test_a_pod_that_a_restore_of_etcd_brings_back_is_evicted_again():
     assert harness.evicted == ["u1", "u1"]
 
 
+def test_a_pod_that_a_restore_of_etcd_brings_back_counts_toward_the_share_again():
+    harness = tainted("u1", "u2", pool_share=0.5)
+    harness.run(0.2)
+    harness.update(shutting_down("u1"))
+    harness.update(a_pod("u1"))
+    harness.run(10)
+    assert harness.evicted == ["u1", "u1"]
+
+
 def test_a_pod_that_terminates_anyway_is_not_evicted() -> None:
     harness = Harness()
     shared(harness, "u1", "u2", "u3")
@@ -360,7 +395,6 @@ def test_a_pod_that_terminates_anyway_is_not_evicted() -> None:
     progress = harness.controller.progress("r1")
     assert (progress.pending, progress.terminating) == (1, 1)
     harness.run(100)
-    assert not harness.metrics.get("controller_errors_total/evictions")
     assert harness.evicted == ["u3"]
     assert harness.events == [("u3", EVICTED)]
 
@@ -459,6 +493,16 @@ def test_only_the_leader_evicts_and_a_new_leader_continues() -> None:
     harness.leading = True
     harness.run(1)
     assert harness.evicted == ["u1"]
+
+
+def test_an_attempt_that_was_queued_evicts_no_pod_once_the_lease_is_lost():
+    attempts = []
+    harness = tainted("u1", submit_attempt=attempts.append)
+    harness.run(1)
+    harness.leading = False
+    (attempt,) = attempts
+    attempt()
+    assert harness.calls == []
 
 
 def test_a_taint_that_no_longer_exists_on_the_server_evicts_no_pod() -> None:
@@ -604,6 +648,47 @@ def test_pods_that_terminate_for_other_reasons_do_not_count_toward_the_share() -
     assert STUCK not in [reason for _, reason in harness.events], "they were not evicted"
 
 
+@pytest.mark.parametrize("seconds", [None, 3600], ids=["for ever", "for an hour"])
+def test_a_pod_that_tolerates_the_taint_and_is_evicted_by_others_delays_no_eviction(seconds):
+    harness = Harness(pool_share=0.25)
+    harness.update(a_claim("drained", toleration=for_seconds(seconds)), shutting_down("drained"))
+    harness.update(another_claim("broken"), a_pod("broken", claims=(PodClaim("x"),)))
+    harness.update(a_rule())
+    harness.run(1)
+    assert harness.evicted == ["broken"]
+    harness.run(600)
+    assert ("drained", STUCK) not in harness.events
+
+
+def test_the_share_holds_for_pods_whose_eviction_was_just_cancelled():
+    harness = Harness(pool_share=0.25)
+    shared(harness, *(f"u{n}" for n in range(7)))
+    harness.update(another_claim("first"), a_pod("first", claims=(PodClaim("x"),)))
+    harness.update(a_rule("r1", device="e"), a_rule("tomorrow", since=86400, device="d"))
+    harness.run(0.2)
+    harness.store.remove(RULES, ["tomorrow"])
+    harness.update(a_rule("now", device="d"))
+    harness.run(10)
+    assert harness.evicted == ["first", "u0", "u1"]
+
+
+@pytest.mark.parametrize(
+    ("mode", "leading", "events"),
+    [
+        pytest.param(Mode.EVICT, True, [("u1", STUCK)], id="the evictor"),
+        pytest.param(Mode.OBSERVE, True, [], id="an observer"),
+        pytest.param(Mode.EVICT, False, [], id="a standby replica"),
+    ],
+)
+def test_only_who_evicts_reports_a_pod_that_does_not_terminate(mode, leading, events):
+    harness = Harness()
+    harness.mode = mode
+    harness.leading = leading
+    harness.update(a_claim("u1"), shutting_down("u1"), a_rule())
+    harness.run(200)
+    assert harness.events == events
+
+
 def test_each_rule_and_pool_has_a_share_of_its_own() -> None:
     harness = Harness(**asdict(Limits(pods_per_second=1000.0)))
     for number, pool in enumerate(["p", "q"]):
@@ -688,6 +773,30 @@ def test_a_pod_that_cannot_be_evicted_in_time_is_deleted() -> None:
         f"deleted because {cause}",
         f"Normal Evicted: {cause}",
     ]
+
+
+def test_a_pod_is_evicted_and_not_deleted_if_its_budget_allows_that_in_time():
+    harness = tainted("u1", delete_after=30.0)
+    harness.errors["evict"] = lambda: blocked()() if harness.seconds < 5 else None
+    harness.run(200)
+    assert harness.times() == [0.0, 1.0, 3.0, 7.0]
+    assert harness.times("delete") == []
+
+
+def test_a_forbidden_deletion_is_retried_with_pauses():
+    harness = tainted("u1", delete_after=0.0)
+    harness.errors["evict"] = blocked()
+    harness.errors["delete"] = lambda: ApiForbidden("403: cannot delete pods")
+    harness.run(20)
+    assert harness.times("delete") == [0.0, 1.0, 3.0, 7.0, 15.0]
+
+
+def test_a_webhook_that_refuses_with_not_found_is_reported_and_the_pod_is_not_deleted():
+    harness = tainted("u1", delete_after=30.0)
+    harness.errors["evict"] = lambda: ApiNotFound("404: denied by a webhook with this status")
+    harness.run(120)
+    assert harness.events == [("u1", BLOCKED)]
+    assert harness.times("delete") == []
 
 
 def test_the_events_of_an_eviction_say_that_the_toleration_has_expired() -> None:
@@ -775,6 +884,15 @@ def test_the_time_until_deletion_counts_from_the_first_refusal() -> None:
     assert harness.times("delete") == [30.0]
 
 
+def test_the_time_until_deletion_begins_anew_after_the_eviction_was_put_off():
+    harness = tainted("u1", delete_after=30.0)
+    harness.errors["evict"] = blocked()
+    harness.run(10)
+    harness.update(a_rule(since=100.0))
+    harness.run(200)
+    assert harness.times("delete") == [130.0]
+
+
 def test_a_pod_is_evicted_soon_after_a_long_outage() -> None:
     harness = tainted("u1")
     harness.errors["evict"] = lambda: ApiUnreachable("no answer") if harness.seconds < 250 else None
@@ -816,6 +934,18 @@ def test_metrics_show_the_states_of_evictions() -> None:
     assert harness.metrics["eviction_overdue_seconds"] == 0
 
 
+def test_the_overdue_metric_shows_the_eviction_that_has_waited_longest():
+    harness = Harness()
+    harness.errors["evict"] = blocked()
+    harness.update(a_claim("late"), a_pod("late"))
+    harness.update(
+        another_claim("later", for_seconds(600)), a_pod("later", claims=(PodClaim("x"),))
+    )
+    harness.update(a_rule(since=-100))
+    harness.run(0)
+    assert harness.metrics["eviction_overdue_seconds"] == 100
+
+
 def test_a_rule_for_too_many_pods_is_held_until_it_is_confirmed() -> None:
     harness = Harness(hold_share=0.2)
     shared(harness, *(f"u{n}" for n in range(40)))
@@ -824,6 +954,7 @@ def test_a_rule_for_too_many_pods_is_held_until_it_is_confirmed() -> None:
     harness.run(60)
     assert harness.evicted == []
     assert harness.events == [("r1", HELD)], "once, about the rule"
+    assert harness.metrics["rules_held_total"] == 1
     assert "would evict 40 of the 50 pods that use devices" in harness.notes[-1]
     assert harness.controller.progress("r1") == EvictionProgress(40, 0, 1, 0, held=True)
     rule = a_rule()
@@ -837,6 +968,59 @@ def test_a_rule_for_few_pods_is_never_held() -> None:
     harness = tainted(*(f"u{n}" for n in range(10)), hold_share=0.0)
     harness.run(5)
     assert len(harness.evicted) == 10
+
+
+@pytest.mark.parametrize(
+    ("others", "is_held"),
+    [
+        pytest.param({}, False, id="running"),
+        pytest.param({"finished": True}, True, id="finished"),
+        pytest.param({"node": ""}, True, id="not scheduled"),
+    ],
+)
+def test_only_running_pods_make_a_rule_look_narrow(others, is_held):
+    harness = tainted(*(f"u{n}" for n in range(11)), hold_share=0.5)
+    harness.update(*(a_pod(f"o{n}", claims=(PodClaim("other"),), **others) for n in range(11)))
+    harness.run(5)
+    assert len(harness.evicted) == (0 if is_held else 11)
+
+
+def test_a_taint_in_a_slice_is_never_held():
+    harness = Harness(hold_share=0.5)
+    shared(harness, *(f"u{n}" for n in range(11)))
+    harness.update(a_tainted_slice("s1"))
+    harness.run(5)
+    assert len(harness.evicted) == 11
+
+
+def test_a_restart_with_a_hold_share_of_one_releases_a_held_rule():
+    harness = Harness(hold_share=1.0)
+    shared(harness, "u1")
+    condition = Condition("EvictionInProgress", "True", "Held", observed_generation=1)
+    harness.update(replace(changed(a_rule(), generation=1), status=RuleStatus((condition,))))
+    harness.run(5)
+    assert harness.evicted == ["u1"]
+
+
+def test_deleting_another_rule_does_not_release_a_held_one():
+    harness = tainted(*(f"u{n}" for n in range(11)), hold_share=0.5)
+    harness.update(a_rule("r2", device="e"))
+    harness.run(5)
+    harness.remove_pods("u0")  # a new rule for the other ten would not be held
+    harness.store.remove(RULES, ["r2"])
+    harness.run(5)
+    assert harness.evicted == []
+
+
+@pytest.mark.parametrize(("seconds", "at"), [(30, [30.0]), (None, [])], ids=["30 s", "for ever"])
+def test_a_hold_leaves_a_pod_to_the_taint_that_it_was_already_tolerating(seconds, at):
+    harness = Harness(hold_share=0.5)
+    shared(harness, *(f"u{n}" for n in range(11)))
+    harness.update(another_claim("u1", for_seconds(seconds)))
+    harness.update(a_pod("u1", claims=(PodClaim("c"), PodClaim("x"))))
+    harness.update(a_rule("narrow", device="e"), a_rule("wide", device="d"))
+    harness.run(100)
+    assert harness.times() == at
 
 
 def test_a_held_rule_does_not_affect_other_rules() -> None:
@@ -945,12 +1129,38 @@ def test_a_confirmation_counts_for_the_spec_that_it_was_given_for(
     assert len(harness.evicted) == 20 * confirmed
 
 
-def managed(harness: Harness, uid: str, *, generated: bool, **claim: Any) -> None:
+def test_a_held_rule_with_an_outdated_confirmation_names_the_value_that_releases_it():
+    harness = Harness(hold_share=0.5)
+    shared(harness, *(f"u{n}" for n in range(11)))
+    harness.update(annotated(1, "true"), annotated(2, "true"))
+    harness.run(5)
+    assert f'until it has the annotation {CONFIRMED}: "2"' in harness.notes[-1]
+    harness.update(annotated(2, "2"))
+    harness.run(5)
+    assert len(harness.evicted) == 11
+
+
+@pytest.mark.parametrize("value", ["true", "2"])
+def test_the_condition_hands_a_confirmation_over_to_the_next_leader(value):
+    first = Harness(hold_share=0.5)
+    second = Harness(hold_share=0.5)
+    for harness in (first, second):
+        shared(harness, *(f"u{n}" for n in range(11)))
+    first.update(annotated(2, None), annotated(2, value))
+    message = in_progress(first.controller.progress("r1"), 2, None).message
+    assert f'confirmed by the annotation {CONFIRMED}: "{value}"' in message
+
+    second.store.update(annotated(2, value, message), listed=True)
+    second.run(5)
+    assert len(second.evicted) == 11
+
+
+def managed(harness: Harness, uid: str, *, generated: bool, age: float = 0.0, **claim: Any) -> None:
     """A new pod of a ReplicaSet that has got the device, with the claim of the same name."""
     owner = Controller("", "Pod", uid, uid) if generated else None
     pod = a_pod(uid, claims=(PodClaim(uid, generated),), controller="ReplicaSet")
     own = a_claim(uid, name=uid, uid=uid, controller=owner, **claim)
-    harness.update(own, replace(pod, created=harness.now()))
+    harness.update(own, replace(pod, created=harness.now() - timedelta(seconds=age)))
 
 
 @pytest.mark.parametrize(
@@ -984,6 +1194,16 @@ def test_a_replacement_that_gets_the_same_device_is_not_evicted(
     assert harness.evicted[-1] == "new", "a new taint begins anew"
 
 
+def test_a_replacement_is_evicted_if_that_frees_it_of_another_tainted_device():
+    harness = Harness()
+    owner = Controller("", "Pod", "pod-u1", "u1")
+    claims = (PodClaim("c"), PodClaim("x", generated=True))
+    harness.update(a_claim("u1"), replace(another_claim("u1"), controller=owner))
+    harness.update(a_pod(claims=claims, controller="ReplicaSet", created=T0), created_at(-10))
+    harness.run(5)
+    assert harness.evicted == ["u1"]
+
+
 def test_a_new_leader_does_not_evict_pods_that_joined_a_tainted_claim() -> None:
     harness = Harness()
     harness.run(5)
@@ -993,13 +1213,90 @@ def test_a_new_leader_does_not_evict_pods_that_joined_a_tainted_claim() -> None:
     assert (harness.evicted, harness.events) == ([], [("new", BLOCKED)])
 
 
+@pytest.mark.parametrize(
+    ("generated", "created", "is_evicted"),
+    [
+        pytest.param(False, -1, True, id="named claim, created before the taint"),
+        pytest.param(False, 0, False, id="named claim, created with the taint"),
+        pytest.param(True, 1, True, id="own claim, before the scheduler saw the taint"),
+        pytest.param(True, 2, False, id="own claim, after the scheduler saw the taint"),
+    ],
+)
+def test_a_pod_that_gets_the_device_late_is_evicted_unless_its_successor_would_get_it_too(
+    generated, created, is_evicted
+):
+    harness = Harness()
+    managed(harness, "old", generated=generated, age=3600)
+    harness.update(a_rule())
+    harness.run(10)
+    managed(harness, "late", generated=generated, age=10 - created)
+    harness.run(60)
+    assert ("late" in harness.evicted) is is_evicted
+
+
+@pytest.mark.parametrize(
+    ("seconds", "is_evicted"),
+    [
+        pytest.param(None, False, id="tolerated for ever"),
+        pytest.param(3600, False, id="still tolerated"),
+        pytest.param(30, True, id="no longer tolerated"),
+    ],
+)
+def test_a_replacement_is_evicted_only_once_a_second_taint_is_due(seconds, is_evicted):
+    harness = Harness()
+    managed(harness, "old", generated=False)
+    harness.update(a_rule_with_key("first"))
+    harness.run(5)
+    managed(harness, "new", generated=False, toleration=for_seconds(seconds))
+    harness.update(a_rule(since=5))
+    harness.run(60)
+    assert ("new" in harness.evicted) is is_evicted
+
+
+def created_at(seconds, generation=1):
+    """A rule whose taint is backdated by an hour."""
+    timestamp = T0 + timedelta(seconds=seconds)
+    return changed(a_rule(since=-3600), generation=generation, creation_timestamp=timestamp)
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        pytest.param(created_at(6), id="the rule is newer than the pod"),
+        pytest.param(created_at(5), id="both are from the same second"),
+        pytest.param(created_at(0, generation=2), id="the selector may have changed"),
+        pytest.param(a_tainted_slice("s1"), id="a slice"),
+    ],
+)
+def test_a_pod_with_a_named_claim_is_evicted_if_it_may_be_older_than_the_taint(source):
+    harness = Harness()
+    harness.run(5)
+    managed(harness, "u1", generated=False)
+    harness.run(1)
+    harness.update(source)
+    harness.run(60)
+    assert harness.evicted == ["u1"]
+
+
+def test_the_advice_for_a_claim_that_a_pod_group_holds_is_to_delete_the_group():
+    harness = Harness()
+    group = Consumer("podgroups", "g", "g1", api_group="scheduling.k8s.io")
+    harness.update(a_claim(reserved_for=(group,)), created_at(-10))
+    harness.update(a_pod(group="g", controller="Job", created=T0))
+    harness.run(5)
+    assert harness.evicted == []
+    assert "delete the PodGroup" in harness.controller.progress("r1").advice
+
+
 def test_a_rule_that_has_begun_to_evict_is_not_held_when_other_pods_terminate() -> None:
     harness = Harness(hold_share=0.5, pods_per_second=1.0)
     others = [f"o{n}" for n in range(20)]
     shared(harness, *(f"u{n}" for n in range(15)))
     harness.update(*(a_pod(uid, claims=(PodClaim("other"),)) for uid in others), a_rule())
+    harness.update(a_rule("unrelated", device="e"))
     harness.run(2.5)
     harness.remove_pods(*others)
+    harness.store.remove(RULES, ["unrelated"])
     harness.run(20)
     assert len(harness.evicted) == 15
 
@@ -1013,7 +1310,7 @@ def test_the_mode_can_change_at_any_time() -> None:
     harness.run(10)
     assert (harness.evicted, harness.metrics["evictions_observed_total"]) == ([], 2.0)
     harness.mode = Mode.EVICT
-    harness.run(70)
+    harness.run(1)
     assert sorted(harness.evicted) == ["u1", "u2"]
 
 
@@ -1040,6 +1337,27 @@ def test_the_progress_follows_when_rules_are_created_and_deleted() -> None:
     harness.store.remove(RULES, ["r2"])
     assert harness.controller.progress("r2").pending == 0
     assert harness.controller.progress("r1").pending == 1
+
+
+def test_a_rule_gets_no_credit_for_a_pod_that_tolerates_it():
+    harness = Harness()
+    harness.update(a_pod(), a_claim("u1", toleration=for_seconds(None)))
+    harness.update(a_rule("tolerated"), a_rule_with_key("evicting"))
+    harness.run(5)
+    harness.remove_pods("u1")
+    assert harness.controller.progress("evicting") == EvictionProgress(terminated=1)
+    assert harness.controller.progress("tolerated") == EvictionProgress()
+
+
+def test_a_rule_gets_no_credit_for_a_pod_that_it_no_longer_selects():
+    harness = Harness()
+    shared(harness, "u1")
+    harness.update(a_rule(), a_rule("r2", since=100.0))
+    harness.update(a_rule("r2", since=100.0, device="e"))
+    harness.run(5)
+    harness.remove_pods("u1")
+    assert harness.controller.progress("r1") == EvictionProgress(terminated=1)
+    assert harness.controller.progress("r2") == EvictionProgress()
 
 
 def test_a_preview_evicts_no_pod() -> None:
@@ -1072,6 +1390,27 @@ def test_deallocated_claims_are_counted() -> None:
     assert STILL_ALLOCATED not in [reason for _, reason in harness.events]
 
 
+@pytest.mark.parametrize("successors", [[], [a_claim(uid="c2")]], ids=["deleted", "recreated"])
+def test_a_claim_that_is_deleted_with_its_pod_counts_as_deallocated(successors):
+    harness = tainted("u1")
+    harness.run(1)
+    harness.remove_pods("u1")
+    harness.store.remove(CLAIMS, ["c1"])
+    harness.update(*successors)
+    harness.run(100)
+    assert deallocated(harness) == 1
+    assert harness.events == [("u1", EVICTED)]
+
+
+def test_an_eviction_completes_if_the_claim_is_deleted_before_its_pod():
+    harness = tainted("u1")
+    harness.run(1)
+    harness.store.remove(CLAIMS, ["c1"])
+    harness.remove_pods("u1")
+    harness.run(5)
+    assert harness.controller.progress("r1") == EvictionProgress(terminated=1)
+
+
 def test_a_claim_that_is_deallocated_before_its_pod_is_removed_counts() -> None:
     """Watches of two resources do not keep the order of events."""
     harness = tainted("u1")
@@ -1097,7 +1436,7 @@ def test_a_claim_that_stays_allocated_is_reported_once_with_the_reason(
     harness.run(1)
     harness.remove_pods("u1")
     harness.update(a_claim(*users))
-    harness.run(100)
+    harness.run(300)
     assert [reason for _, reason in harness.events].count(STILL_ALLOCATED) == 1
     assert any(why in note and "Warning still allocated" in note for note in harness.notes)
 
@@ -1183,6 +1522,7 @@ def test_a_pod_without_a_driver_is_reported_once() -> None:
         (pending(deleting=True), ("u1",)),
         (a_pod(pending_since=times.LAST), ("u1",)),
         (pending(), ("another",)),
+        (pending(claims=(PodClaim("missing"),)), ("u1",)),
     ],
     ids=[
         "running",
@@ -1190,6 +1530,7 @@ def test_a_pod_without_a_driver_is_reported_once() -> None:
         "terminating",
         "pending since 9999",
         "claim not reserved",
+        "claim missing",
     ],
 )
 def test_other_pods_are_not_reported(pod: Pod, users: tuple[str, ...]) -> None:

@@ -183,6 +183,22 @@ def test_the_mode_is_undecided_during_an_outage(server: Server, call: str) -> No
     assert now(selector) is Mode.EVICT
 
 
+def test_a_failed_detection_is_repeated_after_a_pause(server):
+    server.errors["has_condition"] = ApiUnavailable("down")
+    server.selector().update("", server.pause)
+    assert server.seconds == 10
+
+
+def test_a_granted_permission_to_create_rules_is_noticed_within_a_minute(server):
+    server.errors["create"] = ApiForbidden("403: not you")
+    selector = server.selector()
+    selector.update("", server.pause)
+    del server.errors["create"]
+    server.seconds += 60
+    selector.update("", server.pause)
+    assert selector.mode is Mode.EVICT
+
+
 def test_a_new_leader_detects_the_mode_again(server: Server) -> None:
     selector = server.selector()
     selector.update("", server.pause)
@@ -261,6 +277,7 @@ def test_the_in_tree_evictor_cannot_be_detected_before_1_37() -> None:
     assert find_obstacle(36, "") == obstacle
     assert find_obstacle(37, "") == ""
     assert find_obstacle(37, "not served") == "not served"
+    assert find_obstacle(36, "not served") == "not served"
 
 
 def test_an_overdue_eviction_repeats_the_detection_every_three_minutes(server):

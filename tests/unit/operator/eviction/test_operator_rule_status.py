@@ -45,7 +45,13 @@ class Harness:
         self.in_tree_evictor_is_off = False
         self.invalidations = 0
         self.events: list[tuple[str, str, str, str]] = []
-        self.writer = RuleStatusWriter(self, self, self, Metrics(), self, events=self)
+        self.store_is_current = True
+        self.writer = RuleStatusWriter(
+            self, self, self, Metrics(), self, events=self, is_current=self._is_current
+        )
+
+    def _is_current(self, _rule: DeviceTaintRule) -> bool:
+        return self.store_is_current
 
     def now(self) -> datetime:
         return T0 + timedelta(seconds=self.seconds)
@@ -129,6 +135,16 @@ def test_a_new_leader_does_not_report_its_own_count_as_the_total() -> None:
     ]
 
 
+def test_a_leader_that_returns_does_not_report_its_own_count_as_the_total():
+    harness = Harness()
+    harness.current = EvictionProgress(pending=9, namespaces=1, terminated=1)
+    harness.run(1)
+    harness.run(30, may_write=False)
+    harness.current = EvictionProgress(terminated=2)
+    harness.run(1)
+    assert harness.stored["r"].condition.message == "No pods pending eviction."
+
+
 def test_the_condition_is_written_every_ten_seconds_at_most() -> None:
     harness = Harness()
     for left in range(100, -1, -1):
@@ -207,6 +223,19 @@ def test_unsupported_fields_are_reported_once(effect: str) -> None:
     assert harness.conditions == [(10.0, "False", "NotSupported")]
 
 
+def test_each_unsupported_rule_is_reported_and_again_when_its_fields_change():
+    def unsupported(name, field):
+        rule = a_rule(name)
+        selector = DeviceTaintSelector(unknown={field: "x"})
+        return replace(rule, spec=replace(rule.spec, selector=selector))
+
+    harness = Harness(a_rule("plain"), unsupported("a", "selectors"), unsupported("b", "selectors"))
+    harness.run(2)
+    harness.cached[2] = unsupported("b", "deviceClassName")
+    harness.run(2)
+    assert [subject.split()[1] for subject, *_ in harness.events] == ["a", "b", "b"]
+
+
 def test_the_condition_of_a_held_rule_names_the_annotation() -> None:
     harness = Harness()
     harness.current = EvictionProgress(pending=40, namespaces=2, held=True)
@@ -214,6 +243,22 @@ def test_the_condition_of_a_held_rule_names_the_annotation() -> None:
     assert harness.conditions == [(0.0, "True", "Held")]
     message = harness.writes[0][2].message
     assert 'evicts no pod until it has the annotation dragoman/confirmed: "true"' in message
+
+
+def test_a_held_rule_without_pods_stays_held_for_the_next_leader():
+    harness = Harness()
+    harness.current = EvictionProgress(held=True)
+    harness.run(1)
+    assert harness.conditions == [(0.0, "False", "Held")]
+
+
+def test_a_new_leader_reports_the_total_if_it_has_evicted_all_pods_itself():
+    harness = Harness()
+    idle = Condition(rule_conditions.TYPE, "False", "NotStarted", "No pods to evict.", T0, 1)
+    harness.stored["r"] = RuleCondition("uid-r", 1, idle, "ours")
+    harness.current = EvictionProgress(terminated=2)
+    harness.run(1)
+    assert harness.stored["r"].condition.message == "2 pods evicted, none pending."
 
 
 def test_a_restart_keeps_conditions_and_completes_evictions() -> None:
@@ -229,6 +274,22 @@ def test_a_restart_keeps_conditions_and_completes_evictions() -> None:
     harness.run(1, may_write=False)
     harness.run(1)
     assert [reason for _, _, reason in harness.conditions] == ["Completed"]
+
+
+def test_a_changed_rule_does_not_keep_the_result_of_its_earlier_spec():
+    rule = a_rule()
+    harness = Harness(replace(rule, metadata=replace(rule.metadata, generation=2)))
+    done = Condition(rule_conditions.TYPE, "False", "Completed", "5 pods evicted.", T0, 1)
+    harness.stored["r"] = RuleCondition("uid-r", 2, done, "ours")
+    harness.run(1)
+    assert harness.conditions == [(0.0, "False", "NotStarted")]
+
+
+def test_a_spec_that_the_store_has_not_seen_is_not_called_finished():
+    harness = Harness()
+    harness.stored["r"] = RuleCondition("uid-r", generation=2)
+    harness.run(20)
+    assert harness.writes == []
 
 
 def test_only_an_instance_that_evicts_writes_conditions() -> None:
@@ -321,17 +382,25 @@ def test_a_rule_that_is_gone_or_replaced_gets_no_condition() -> None:
 
 def test_a_rule_is_not_finished_while_the_store_may_lack_a_pod() -> None:
     harness = Harness()
-    harness.writer = RuleStatusWriter(
-        harness,
-        harness,
-        harness,
-        Metrics(),
-        harness,
-        events=harness,
-        is_current=lambda _: harness.seconds > 5,
-    )
-    harness.run(20)
+    harness.store_is_current = False
+    harness.run(6)
+    harness.store_is_current = True
+    harness.run(14)
     assert harness.conditions == [(7.0, "False", "NotStarted")]
+
+
+@pytest.mark.parametrize(
+    ("effect", "pending", "reason"),
+    [("NoExecute", 1, "PodsPendingEviction"), ("NoSchedule", 0, "OtherEffect")],
+)
+def test_a_condition_that_no_further_pod_can_refute_does_not_wait_for_the_store(
+    effect, pending, reason
+):
+    harness = Harness(a_rule(effect=effect))
+    harness.store_is_current = False
+    harness.current = EvictionProgress(pending=pending, namespaces=pending)
+    harness.run(1)
+    assert [written for _, _, written in harness.conditions] == [reason]
 
 
 def test_a_bug_with_one_rule_affects_no_other_and_is_retried() -> None:

@@ -83,6 +83,11 @@ def test_a_rule_is_read_again(objects, expected):
         pytest.param([resource_slice("b", device="gpu-1", count=2)], True, id="being rewritten"),
         pytest.param([resource_slice("b", count=2, taints=[])], False, id="rewritten"),
         pytest.param(
+            [resource_slice("b", count=3, taints=[]), resource_slice("c", device="gpu-1", count=3)],
+            False,
+            id="rewritten in one of several slices",
+        ),
+        pytest.param(
             [resource_slice("b", device="gpu-1", count=2, pool="other")], False, id="other pool"
         ),
     ],
