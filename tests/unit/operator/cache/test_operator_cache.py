@@ -297,6 +297,21 @@ def test_a_device_is_used_by_the_pods_that_its_claim_is_reserved_for():
     assert {pod.uid for pod in users} == {"running", "terminating"}
 
 
+def test_a_node_uses_the_devices_of_all_existing_claims_of_its_own_pods():
+    here = a_pod(claims=(PodClaim("deleted"), PodClaim("c")))
+    cache = cluster(here, a_claim("u1"), *pod_with_claim("u2", device("e"), node="elsewhere"))
+    assert cache.devices_used_on("n") == {device("d")}
+
+
+@pytest.mark.parametrize(
+    ("users", "names"),
+    [pytest.param(["u1", "u2"], {"d"}, id="shared"), pytest.param(["u2"], set(), id="handed on")],
+)
+def test_a_finished_pod_uses_a_device_only_while_it_reserves_the_claim(users, names):
+    cache = cluster(a_pod(finished=True), a_claim(*users))
+    assert cache.devices_used_on("n") == set(map(device, names))
+
+
 def test_admin_access_does_not_use_a_device():
     monitor = AllocationResult("r", *device("d"), admin_access=True)
     assert cluster(a_pod(), a_claim("u1", results=(monitor,))).uses({device("d")}) == []

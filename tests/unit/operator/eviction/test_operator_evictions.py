@@ -41,7 +41,7 @@ from dra_operator.cache.cluster import ClusterCache, RulePreview
 from dra_operator.cache.store import Store
 from dra_operator.eviction.attempts import EVICTION as EVICTED
 from dra_operator.eviction.attempts import EVICTION_BLOCKED as BLOCKED
-from dra_operator.eviction.controller import CANCELLED, EvictionController, Limits
+from dra_operator.eviction.controller import ATTEMPTS, CANCELLED, EvictionController, Limits
 from dra_operator.eviction.held_rules import HELD
 from dra_operator.eviction.rule_conditions import EvictionProgress, in_progress
 from dra_operator.eviction.stuck_objects import DRIVER_MISSING, STILL_ALLOCATED, STUCK
@@ -460,6 +460,18 @@ def test_namespaces_take_turns_only_among_pods_of_equal_priority(priority_of_b, 
         attempt()
 
     assert harness.evicted == order
+
+
+def test_a_namespace_whose_requests_hang_gets_limited_threads_and_leaves_room_for_others():
+    attempts = []
+    harness = tainted(*(f"u{n}" for n in range(2 * ATTEMPTS)), submit_attempt=attempts.append)
+    harness.run(10)
+    assert len(attempts) == ATTEMPTS
+
+    harness.update(a_claim("other", uid="c2", namespace="team"), a_pod("other", namespace="team"))
+    harness.run(2)
+    attempts[-1]()
+    assert harness.evicted == ["other"]
 
 
 def test_mode_observe_evicts_no_pod_and_writes_no_event() -> None:
