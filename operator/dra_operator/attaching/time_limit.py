@@ -40,7 +40,7 @@ class TimeLimitedAttacher:
     """
 
     def __init__(self, attacher: Attacher) -> None:
-        self.EXTERNAL_CONDITIONS = attacher.EXTERNAL_CONDITIONS
+        self.EXTERNAL_CONDITIONS = attacher.EXTERNAL_CONDITIONS or ()
         self._attacher = attacher
         self._lock = threading.Lock()
         self._running: set[_Key] = set()
