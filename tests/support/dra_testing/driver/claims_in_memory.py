@@ -64,7 +64,8 @@ class ClaimServer(RecordingClient):
         if claim is None:
             return {"message": f'resourceclaims "{name}" not found'}, 404, None
         if request.method == "PATCH":
-            claim["metadata"]["managedFields"] = [{"manager": request.query["fieldManager"]}]
+            managers = "kube-scheduler", request.query["fieldManager"]
+            claim["metadata"]["managedFields"] = [{"manager": name} for name in managers]
             claim["status"]["devices"] = request.body["status"].get("devices", [])
         return claim, 200, None
 

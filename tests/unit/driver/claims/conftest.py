@@ -2,7 +2,14 @@
 
 import pytest
 
-from dra_driver.claims import device_statuses, operations, orphans, preparer, recovery_loop
+from dra_driver.claims import (
+    call_priority,
+    device_statuses,
+    operations,
+    orphans,
+    preparer,
+    recovery_loop,
+)
 from dra_service.process.backoff import Backoff
 from dra_testing.driver.claims_in_memory import TICK, ClaimsHarness
 
@@ -12,6 +19,7 @@ def driver(tmp_path, monkeypatch):
     """A running driver without claims, whose background work has hardly a pause."""
     monkeypatch.setattr(recovery_loop, "INTERVAL", TICK)
     monkeypatch.setattr(orphans, "INTERVAL", TICK)
+    monkeypatch.setattr(call_priority, "_POLL_INTERVAL", TICK)
     monkeypatch.setattr(operations, "_POLL_INTERVAL", TICK)
     monkeypatch.setattr(preparer, "_READ_TIMEOUT", 0)
     monkeypatch.setattr(device_statuses, "_BACKOFF", Backoff(TICK, TICK))

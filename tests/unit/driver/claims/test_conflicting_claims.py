@@ -44,6 +44,7 @@ POOL = api.Pool(
     (
         api.Device("plain"),
         api.Device("renamed"),
+        api.Device("reused"),
         part("whole", memory=4),
         part("half-0", memory=2, engines=0),
         part("half-1", memory=2),
@@ -59,7 +60,7 @@ POOL = api.Pool(
         shared(part("shared-half", memory=2)),
     ),
     CARDS,
-    current_name={"former": "renamed"}.get,
+    current_name={"former": "renamed", "reused": "renamed"}.get,
 )
 SECOND_POOL = api.Pool("second", (api.Device("plain"), part("whole", memory=4)), CARDS)
 POOLS = POOL, SECOND_POOL
@@ -76,6 +77,7 @@ class Case(NamedTuple):
 
 CASES = {
     "the same device": Case([["plain"]], ["plain"], "n1/plain is in use on this node by claim"),
+    "a plain device and a half of a used card": Case([["whole"]], ["plain", "half-0"], "'memory'"),
     "one of two devices": Case([["plain"]], ["quarter", "plain"], "n1/plain is in use"),
     "a namesake in another pool": Case([["plain"]], ["second/plain"]),
     "a device of the claim's second pool": Case(
@@ -83,6 +85,7 @@ CASES = {
     ),
     "a device under its former name": Case([["former"]], ["renamed"], "is in use as former"),
     "another device than the renamed one": Case([["former"]], ["plain"]),
+    "a former name that another device has now": Case([["reused"]], ["renamed"]),
     "admin access to a used device": Case([["whole"]], [admin("whole")]),
     "a device under admin access": Case([[admin("whole")]], ["whole"]),
     "a half of a card under admin access": Case([[admin("whole")]], ["half-0"]),
@@ -127,6 +130,9 @@ CASES = {
     "an unknown device beside a partition": Case([["quarter"]], ["unknown"], "unknown counters"),
     "a partition beside an unknown device": Case([["unknown"]], ["quarter"], "are unknown"),
     "a partition beside admin access to an unknown device": Case([[admin("unknown")]], ["quarter"]),
+    "a second share of one unknown device, and another unknown one": Case(
+        [["quarter", share("unknown", "a")]], [share("unknown", "b"), "other"], "unknown counters"
+    ),
     "a second share of an unknown device": Case(
         [["quarter", share("unknown", "a")]], [share("unknown", "b")]
     ),
@@ -233,6 +239,15 @@ def test_only_the_first_claim_of_a_pool_is_prepared_while_discovery_fails(driver
 
     driver.controller.hardware.set_pools(ONLY_PLAIN)
     assert driver.prepare("second") == ""
+
+
+def test_the_published_devices_are_prepared_side_by_side_while_discovery_fails(driver):
+    PublishedFile(driver.folder / "plugin" / "published.json", DRIVER, "n1").write([POOL])
+    driver.start(pools=None)
+    driver.controller.hardware.scanned.set()  # pools() has raised
+
+    assert driver.prepare("first", "half-0") == ""
+    assert driver.prepare("second", "half-1") == ""
 
 
 def test_a_claim_of_another_node_is_refused(driver):

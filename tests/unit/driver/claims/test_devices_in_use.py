@@ -10,6 +10,23 @@ def names(devices):
     return sorted(device.device for device in devices)
 
 
+def test_the_devices_of_each_claim_are_kept_without_their_tolerations(driver):
+    tolerant = result("gpu-1", tolerations=[{"key": "a", "operator": "Exists"}])
+    assert driver.prepare("a", "gpu-0", tolerant) == ""
+
+    results = driver.controller.prepared.results()["a"]
+
+    assert names(results) == ["gpu-0", "gpu-1"]
+    assert [item.tolerations for item in results] == [(), ()]
+
+
+def test_only_a_claim_that_has_blocked_another_is_checked_for_an_orphan_out_of_turn(driver):
+    assert driver.prepare("in-the-way", "gpu-0") == ""
+    assert driver.prepare("bystander", "gpu-1") == ""
+    assert "is in use" in driver.prepare("new", "gpu-0")
+    assert driver.controller.prepared.pop_blocking_claims() == {"in-the-way"}
+
+
 def test_the_hardware_in_use_omits_admin_access_and_unknown_devices(driver):
     assert driver.prepare("a", "gpu-0", result("gpu-1", adminAccess=True), "unknown") == ""
     assert names(driver.controller.prepared.hardware()) == ["gpu-0"]
@@ -67,3 +84,17 @@ def test_a_deleted_claim_holds_up_the_status_of_no_other(driver):
 
     until(lambda: driver.status("next"))
     assert driver.reasons == []
+
+
+def test_a_refusal_of_the_status_is_reported_again_after_a_write_has_succeeded(driver):
+    driver.vendor.details = {"data": {"port": 1}}
+    driver.server.failing["PATCH"] = 403
+    assert driver.prepare("a", "gpu-0") == ""
+    until(lambda: driver.reasons == ["DeviceStatusFailed"])
+    driver.server.failing.clear()
+    until(lambda: driver.status("a"))
+
+    driver.server.failing["PATCH"] = 403
+    assert driver.prepare("b", "gpu-1") == ""
+
+    until(lambda: driver.reasons == ["DeviceStatusFailed"] * 2)

@@ -302,6 +302,41 @@ def test_a_claim_whose_devices_are_unknown_is_unprepared_once_it_is_on_another_n
     assert driver.vendor.calls == [f"unprepare {UID}"]
 
 
+def test_a_claim_whose_devices_are_unknown_is_unprepared_once_it_has_only_foreign_ones(driver):
+    lose_both_files(driver, "gpu-0")
+    driver.server.allocate(UID, result("nic-0") | {"driver": "other.example.com"})
+    driver.server.failing["GET", "resourceclaims"] = 503
+    driver.start()
+
+    assert driver.prepare(UID) == ""
+
+    assert driver.vendor.calls == [f"unprepare {UID}"]
+    assert driver.prepare("next", "gpu-0") == ""
+
+
+def test_a_damaged_cdi_file_without_a_checkpoint_may_stand_for_any_device(driver):
+    lose_the_checkpoint(driver, "gpu-0")
+    driver.cdi_file(UID).write_text("damaged")
+    driver.server.failing["GET", "resourceclaims"] = 503
+
+    driver.start()
+
+    assert f"with UID {UID} is damaged" in driver.prepare("new", "gpu-2")
+
+
+def test_files_that_are_damaged_under_the_running_driver_block_only_their_device(driver):
+    assert driver.prepare(UID, "gpu-0") == ""
+    driver.server.failing["GET", "resourceclaims"] = 503
+
+    driver.checkpoint(UID).write_text("damaged")
+    until(lambda: driver.reasons == ["ClaimRecordDamaged"])
+    driver.cdi_file(UID).write_text("damaged")
+    driver.controller.prepared.load()
+
+    assert "is in use" in driver.prepare("rival", "gpu-0")
+    assert driver.prepare("neighbour", "gpu-1") == ""
+
+
 def test_a_claim_whose_devices_are_unknown_does_not_take_those_of_another(driver):
     assert driver.prepare("running", "gpu-1") == ""
     lose_both_files(driver, "gpu-0")

@@ -150,6 +150,16 @@ def test_another_failure_leaves_the_cdi_file_as_it_is(driver):
     assert driver.cdi_file("a").read_text() == before
 
 
+def test_the_event_of_a_failed_recovery_quotes_the_vendors_own_error(driver):
+    assert driver.prepare("a", "gpu-0") == ""
+    driver.vendor.failing = {"prepare a"}
+
+    driver.edits_changed.set()
+
+    [note] = until(lambda: driver.notes)
+    assert note.endswith("so its devices may not work: the device is busy")
+
+
 def test_a_failure_after_a_reboot_does_not_restore_the_old_device_numbers(driver):
     assert driver.prepare("a", "gpu-0") == ""
     driver.stop()
@@ -203,6 +213,19 @@ def test_a_lost_cdi_file_of_a_running_claim_is_no_reason_for_an_event(driver):
     until(driver.cdi_file("a").exists)
     assert driver.prepare("a") == ""
     assert driver.reasons == []
+
+
+def test_an_ended_claim_gets_its_cdi_file_back_but_is_not_prepared_again_at_a_start(driver):
+    assert driver.prepare("a", "gpu-0") == ""
+    driver.stop()
+    content = driver.cdi_file("a").read_text()
+    driver.cdi_file("a").write_text("damaged")
+    del driver.server.claims["a"]  # its pod was deleted by force, and may still run
+
+    driver.start(edits_changed=True)
+
+    until(lambda: driver.cdi_file("a").read_text() == content)
+    assert driver.vendor.calls == []
 
 
 INVALID_RETURNS = {

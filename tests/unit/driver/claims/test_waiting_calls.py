@@ -1,5 +1,9 @@
 """Calls of the kubelet that time out, repeat, overlap, or meet a driver that stops."""
 
+import contextlib
+import subprocess
+import sys
+
 import pytest
 
 from dra_driver import api
@@ -49,6 +53,13 @@ def test_a_bug_of_the_vendor_fails_the_claim_without_showing_its_text(driver, er
     assert f"failed unexpectedly ({error.__name__})" in answer
     assert "the device is busy" not in answer
     assert driver.prepare("b", "gpu-0") == ""
+
+
+def test_only_the_second_failure_of_a_claim_counts_as_repeated(driver):
+    driver.vendor.failing = {"prepare a"}
+    assert driver.prepare("a", "gpu-0")
+    assert driver.prepare("a")
+    assert 'claim_repeated_failures_total{operation="prepare"} 1.0' in driver.metrics.text()
 
 
 def test_hanging_claims_hold_up_no_other(driver):
@@ -179,6 +190,19 @@ def test_a_prepare_waits_for_the_first_scan_of_the_devices(driver):
     assert prepare.error() == ""
 
 
+def test_a_repeated_call_keeps_a_prepare_waiting_that_the_first_call_has_given_up(driver):
+    driver.start(pools=None)
+    driver.server.allocate("a", "gpu-0")
+    first = driver.begin("prepare", "a", timeout=BRIEF)
+    repeated = driver.begin("prepare", "a")
+    assert first.error()
+    until(lambda: "first call of pools()" in driver.begin("prepare", "a", timeout=BRIEF).error())
+
+    driver.controller.hardware.set_pools([POOL])
+
+    assert repeated.error() == ""
+
+
 def test_an_unprepare_does_not_wait_for_the_first_scan(driver):
     prepare = wait_for_the_first_scan(driver)
 
@@ -288,6 +312,7 @@ def test_a_prepare_that_nobody_waits_for_leaves_the_hardware_alone(serial, case)
 
     until(lambda: finished(serial, "prepare", "failed") == 1)
     assert "prepare b" not in serial.vendor.calls
+    assert serial.vendor.unprepared.get("b", []) == []
     assert not serial.checkpoint("b").exists()
 
 
@@ -305,39 +330,98 @@ def test_a_driver_that_stops_leaves_a_waiting_unprepare_to_its_successor(serial)
     assert "old" in serial.holders()
 
 
+def hang_in_the_first_recovery(driver, *names):
+    """Has these claims prepared again. Returns the one in the vendor's call; the others wait."""
+    for name in names:
+        assert driver.prepare(name, name) == ""
+        driver.vendor.hold(f"prepare {name}")
+    driver.vendor.calls.clear()
+    driver.edits_changed.set()
+    [call] = until(lambda: list(driver.vendor.calls))
+    until(lambda: not driver.controller.preparer.outdated())
+    return call.removeprefix("prepare ")
+
+
 def test_a_new_pod_waits_for_only_one_of_the_claims_that_are_prepared_again(serial):
-    running = [f"running-{number}" for number in range(3)]
-    for name in running:
-        assert serial.prepare(name, name) == ""
-        serial.vendor.hold(f"prepare {name}")
-    serial.vendor.calls.clear()
-    serial.edits_changed.set()
-    [first] = until(lambda: list(serial.vendor.calls))
+    first = hang_in_the_first_recovery(serial, "a", "b", "c")
     serial.server.allocate("new", "gpu-0")
     call = serial.begin("prepare", "new")
     until(serial.checkpoint("new").exists)
 
-    serial.vendor.release(first)
+    serial.vendor.release(f"prepare {first}")
 
     assert call.error() == ""
-    assert serial.vendor.calls[:2] == [first, "prepare new"]
+    assert serial.vendor.calls[:2] == [f"prepare {first}", "prepare new"]
     serial.vendor.release()
     until(lambda: len(serial.vendor.calls) == 4)
 
 
 def test_an_unprepare_replaces_the_waiting_recovery_of_its_claim(serial):
-    for name in ("a", "b"):
-        assert serial.prepare(name, name) == ""
-        serial.vendor.hold(f"prepare {name}")
-    serial.vendor.calls.clear()
-    serial.edits_changed.set()
-    [first] = until(lambda: list(serial.vendor.calls))
-    waiting = "b" if first == "prepare a" else "a"
+    first = hang_in_the_first_recovery(serial, "a", "b")
+    [waiting] = {"a", "b"} - {first}
     call = serial.begin("unprepare", waiting)
     until(lambda: not serial.checkpoint(waiting).exists())
 
     serial.vendor.release()
 
     assert call.error() == ""
-    assert serial.vendor.calls == [first, f"unprepare {waiting}"]
+    assert serial.vendor.calls == [f"prepare {first}", f"unprepare {waiting}"]
     assert serial.reasons == []
+
+
+def test_a_hanging_recovery_holds_up_no_other_unless_calls_are_serialized(driver):
+    for name in ("a", "b"):
+        assert driver.prepare(name, name) == ""
+        driver.vendor.hold(f"prepare {name}")
+
+    driver.edits_changed.set()
+
+    driver.wait_for_call("prepare a", 2)
+    driver.wait_for_call("prepare b", 2)
+
+
+# -- another instance of the driver ----------------------------------------------------------------
+
+#: Tries to lock all claims, as the instances of a rolling update lock one, and holds the lock.
+OTHER_INSTANCE = """
+import fcntl, sys
+file = open(sys.argv[1], "a")
+try:
+    fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    print("locked", flush=True)
+except OSError:
+    print("busy", flush=True)
+sys.stdin.read()
+"""
+
+
+@contextlib.contextmanager
+def other_instance(driver):
+    """Yields whether another process has got the lock of the claims."""
+    locks = driver.folder / "plugin" / "claims" / "locks"
+    command = [sys.executable, "-S", "-c", OTHER_INSTANCE, locks]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        yield process.stdout.readline() == b"locked\n"
+
+
+def test_a_claim_is_locked_against_another_instance_until_its_call_ends(driver):
+    call = hang_in_prepare(driver)
+    with other_instance(driver) as has_lock:
+        assert not has_lock
+
+    driver.vendor.release()
+
+    assert call.error() == ""
+    with other_instance(driver) as has_lock:
+        assert has_lock
+
+
+def test_a_call_that_was_given_up_does_not_undo_the_work_of_another_instance(driver):
+    assert driver.prepare("a", "gpu-0") == ""
+
+    with other_instance(driver):
+        assert driver.begin("unprepare", "a", timeout=BRIEF).error()
+        until(lambda: finished(driver, "unprepare", "failed") == 1)
+
+    assert driver.prepare("a") == ""
+    assert driver.vendor.calls == ["prepare a"]

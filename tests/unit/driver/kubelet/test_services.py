@@ -82,6 +82,13 @@ def test_an_answer_has_the_devices_or_the_error_of_each_claim(kubelet, preparer,
         assert (was_active, is_active()) == (True, False)
 
 
+def test_a_device_that_is_not_shared_has_no_share_id(kubelet, preparer):
+    whole = AllocationResult("gpu", "gpu.example.com", "pool", "gpu-1")
+    preparer.results = {"uid": ClaimResult((KubeletDevice(whole, ("a/b=c",)),))}
+    (device,) = kubelet.prepare(CLAIM, timeout=30)["uid"].devices
+    assert not device.HasField("share_id")
+
+
 def test_a_call_ends_for_the_preparer_when_the_kubelet_hangs_up(kubelet, preparer):
     preparer.may_answer.clear()
     with kubelet.preparing(CLAIM):
