@@ -62,7 +62,9 @@ POOL = api.Pool(
     CARDS,
     current_name={"former": "renamed", "reused": "renamed"}.get,
 )
-SECOND_POOL = api.Pool("second", (api.Device("plain"), part("whole", memory=4)), CARDS)
+SECOND_POOL = api.Pool(
+    "second", (api.Device("plain"), api.Device("renamed"), part("whole", memory=4)), CARDS
+)
 POOLS = POOL, SECOND_POOL
 ONLY_PLAIN = (api.Pool("n1", (api.Device("plain"),)),)
 
@@ -84,6 +86,7 @@ CASES = {
         [["second/plain"]], ["plain", "second/plain"], "second/plain is in use"
     ),
     "a device under its former name": Case([["former"]], ["renamed"], "is in use as former"),
+    "a namesake of the renamed device in another pool": Case([["former"]], ["second/renamed"]),
     "another device than the renamed one": Case([["former"]], ["plain"]),
     "a former name that another device has now": Case([["reused"]], ["renamed"]),
     "admin access to a used device": Case([["whole"]], [admin("whole")]),

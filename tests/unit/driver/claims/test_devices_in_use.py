@@ -98,3 +98,20 @@ def test_a_refusal_of_the_status_is_reported_again_after_a_write_has_succeeded(d
     assert driver.prepare("b", "gpu-1") == ""
 
     until(lambda: driver.reasons == ["DeviceStatusFailed"] * 2)
+
+
+def test_the_status_follows_a_change_in_one_of_two_devices(driver):
+    ports = {"gpu-0": 1, "gpu-1": 2}
+
+    def prepare(_claim, results):
+        return [api.PreparedDevice(data={"port": ports[item.device]}) for item in results]
+
+    driver.vendor.prepare = prepare
+    driver.server.allocate("a", "gpu-0", "gpu-1")
+    assert driver.begin("prepare", "a").error() == ""
+    until(lambda: driver.status("a"))
+
+    ports["gpu-1"] = 3
+    driver.edits_changed.set()
+
+    until(lambda: [entry["data"]["port"] for entry in driver.status("a")] == [1, 3])

@@ -3,11 +3,13 @@
 import json
 import shutil
 import uuid
+from unittest.mock import Mock
 
 import pytest
 
 from dra_core.errors import StorageError
 from dra_driver import api
+from dra_driver.claims import checkpoint_directory
 from dra_driver.claims.orphans import OrphanPolicy
 from dra_driver.linux.files import TEMPORARY_SUFFIX
 from dra_testing.driver.claims_in_memory import POOL, TICK, result, until
@@ -292,9 +294,16 @@ def test_a_deleted_claim_whose_devices_are_unknown_blocks_nothing(driver):
     assert driver.reasons == ["ClaimRecordDamaged"]
 
 
-def test_a_claim_whose_devices_are_unknown_is_unprepared_once_it_is_on_another_node(driver):
+LEAVES_THE_NODE = {
+    "deallocated": lambda server: server.claims[UID]["status"].clear(),
+    "on another node": lambda server: server.allocate(UID, "gpu-0", node="n2"),
+}
+
+
+@pytest.mark.parametrize("case", LEAVES_THE_NODE)
+def test_a_claim_whose_devices_are_unknown_is_unprepared_once_it_has_left_the_node(driver, case):
     lose_both_files(driver, "gpu-0")
-    driver.server.allocate(UID, "gpu-0", node="n2")
+    LEAVES_THE_NODE[case](driver.server)
 
     driver.start()
 
@@ -367,9 +376,9 @@ def test_a_claim_is_prepared_again_if_something_shows_that_it_is_on_this_node(dr
 
 @pytest.fixture
 def presumed(driver):
-    """The files of a claim are lost, and its pod may run on any node."""
-    lose_both_files(driver, "fabric/fab-0", node="")
-    driver.start(pools=[POOL, FABRIC])
+    """The files of a claim are lost, and not all its devices show that it is on this node."""
+    lose_both_files(driver, "gpu-0", "fabric/fab-0", node="")
+    driver.start(pools=[POOL, FABRIC], orphans=OrphanPolicy(TICK, unprepare=True))
     assert prepare_when_possible(driver, "neighbour", "fabric/fab-1") == ""
     driver.vendor.calls.clear()
     return driver
@@ -389,11 +398,32 @@ def test_unprepare_gets_no_device_that_may_be_prepared_on_another_node(presumed)
     assert presumed.vendor.unprepared[UID] == []
 
 
+def test_a_claim_that_may_be_on_another_node_is_an_orphan_only_once_it_is_deallocated(presumed):
+    reads = presumed.server.reads_of(UID)
+    until(lambda: presumed.server.reads_of(UID) > reads + 3)
+    assert UID in presumed.holders()
+
+    presumed.server.claims[UID]["status"].clear()
+
+    until(lambda: UID not in presumed.holders())
+
+
 def test_changed_edits_prepare_no_claim_that_may_be_on_another_node(presumed):
     for times in (1, 2):
         presumed.edits_changed.set()
         presumed.wait_for_call("prepare neighbour", times)
     assert f"prepare {UID}" not in presumed.vendor.calls
+
+
+def test_a_checkpoint_that_cannot_be_written_reserves_no_device(driver, monkeypatch):
+    with monkeypatch.context() as patch:
+        full_disk = Mock(side_effect=StorageError("no space left"))
+        patch.setattr(checkpoint_directory, "write_atomically", full_disk)
+        assert "no space left" in driver.prepare("refused", "gpu-0")
+        assert driver.holders() == set()
+
+    assert driver.prepare("next", "gpu-0") == ""
+    assert driver.vendor.calls == ["prepare next"]
 
 
 def test_a_cdi_folder_that_is_a_file_stops_the_start(driver):

@@ -176,7 +176,9 @@ def test_a_failure_after_a_reboot_does_not_restore_the_old_device_numbers(driver
 def test_a_claim_that_has_ended_during_a_reboot_is_released(driver):
     assert driver.prepare("ended", "gpu-0") == ""
     assert driver.prepare("healthy", "gpu-1") == ""
+    driver.stop()
     del driver.server.claims["ended"]
+    driver.cdi_file("ended").unlink()  # the folder is in memory
 
     driver.start(boot="second")
 

@@ -45,6 +45,17 @@ def test_a_claim_that_is_still_allocated_keeps_its_device(driver):
     assert driver.vendor.calls == ["prepare old"]
 
 
+def test_a_claim_that_is_allocated_again_at_the_last_moment_keeps_its_device(driver):
+    assert driver.prepare("old", skipped("gpu-0")) == ""
+    driver.server.allocate("new", skipped("gpu-0"))
+    driver.server.answer(driver.server.claims["new"])
+    driver.server.answer(driver.server.claims["old"] | {"status": {}})  # only at the first look
+
+    assert "is in use" in driver.prepare("new")
+
+    assert driver.vendor.calls == ["prepare old"]
+
+
 def test_a_claim_that_cannot_be_read_keeps_its_device(driver):
     assert driver.prepare("old", skipped("gpu-0")) == ""
     driver.server.failing["GET", "old"] = 503

@@ -240,6 +240,12 @@ def test_a_prepare_waits_for_as_long_as_a_busy_api_server_asks(driver):
     assert driver.server.reads_of("a") == 1
 
 
+def test_a_prepare_goes_on_after_the_pause_that_a_busy_api_server_asks_for(driver):
+    driver.server.allocate("a", "gpu-0")
+    driver.server.refuse(429, headers={"Retry-After": "1"})
+    assert driver.prepare("a") == ""
+
+
 def test_a_driver_that_stops_finishes_the_running_call_and_rejects_the_queued_one(driver):
     running = hang_in_prepare(driver)
     queued = driver.begin("unprepare", "a")
