@@ -179,12 +179,14 @@ def test_a_refused_claim_is_prepared_once_the_holder_is_unprepared(driver):
     assert driver.prepare("next", "gpu-0") == ""
 
 
-def test_a_removed_partition_still_blocks_its_card_after_a_restart(driver):
+@pytest.mark.parametrize("boot", ["first", "second"], ids=["restart", "reboot"])
+def test_a_removed_partition_still_blocks_its_card_after_a_start(driver, boot):
     driver.controller.hardware.set_pools(POOLS)
     assert driver.prepare("old", "half-0") == ""
     without_it = tuple(device for device in POOL.devices if device.name != "half-0")
 
-    driver.start(pools=[replace(POOL, devices=without_it)])
+    driver.start(boot=boot, pools=[replace(POOL, devices=without_it)])
+    assert driver.prepare("old") == ""
 
     assert "counter 'memory'" in driver.prepare("whole", "whole")
     assert driver.prepare("half", "half-1") == ""

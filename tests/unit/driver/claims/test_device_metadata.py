@@ -127,7 +127,7 @@ def test_a_lost_file_is_restored_from_the_checkpoint(node):
 
 def test_only_the_requests_with_metadata_get_a_mount(node):
     described = api.PreparedDevice(metadata={"model": "A100"})
-    node.vendor.prepare = lambda _claim, _results: [described, api.PreparedDevice(data={"a": 1})]
+    node.vendor.prepare = lambda _claim, _results: [described, api.ContainerEdits()]
     node.server.allocate("a", result("gpu-0", "described"), result("gpu-1", "plain"))
 
     assert node.begin("prepare", "a").error() == ""
