@@ -6,6 +6,7 @@ import json
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
+from dra_core.claims.exclusivity import Hardware
 from dra_core.errors import ApiConflict, ApiError, ApiNotFound
 from dra_core.model.claims import AllocationResult, ClaimReference
 from dra_core.model.devices import Device, DeviceId
@@ -52,9 +53,11 @@ class MemorySlices(SliceClient):
         self.writes: list[str] = []
         self.lists = self.dry_runs = 0
         self.minor = 37
-        #: Fields of devices that the server drops.
+        #: Fields of devices, or of their capacities, that the server drops.
         self.dropped: set[str] = set()
         self.pools_of_nodes: dict[str, str] = {}
+        self.pool_names_error: ApiError | None = None
+        self.lists_of_all_nodes = 0
         #: Called with each body that is sent; may raise.
         self.check: Callable[[JSON], None] = lambda _: None
         #: Errors of the next writes, by pool; the last one stays.
@@ -84,8 +87,15 @@ class MemorySlices(SliceClient):
             return None
         return {"apiVersion": "v1", "kind": "Node", "name": self.node, "uid": "u"}
 
-    def node_pool_names(self, _names) -> Mapping[str, str]:
-        return self.pools_of_nodes
+    def node_pool_names(self, names) -> Mapping[str, str] | None:
+        if self.pool_names_error:
+            raise self.pool_names_error
+        if names is None:
+            self.lists_of_all_nodes += 1
+            return dict(self.pools_of_nodes)
+        if self.minor < 37:  # it cannot select slices by the name of their pool
+            return None
+        return {name: owner for name, owner in self.pools_of_nodes.items() if name in names}
 
     def minor_version(self) -> int:
         return self.minor
@@ -121,14 +131,16 @@ class MemorySlices(SliceClient):
     def _without_dropped(self, body: JSON) -> JSON:
         stored: JSON = copied(body)
         for found in stored["spec"].get("devices", ()):
-            for name in self.dropped & found.keys():
-                del found[name]
+            for part in (found, *found.get("capacity", {}).values()):
+                for name in self.dropped & part.keys():
+                    del part[name]
         return stored
 
     def delete(self, name: str, uid: str) -> None:
+        if self.items[name]["metadata"]["uid"] != uid:
+            raise ApiConflict("another UID")
         self.writes.append(f"delete {name}")
-        if self.items[name]["metadata"]["uid"] == uid:
-            del self.items[name]
+        del self.items[name]
         if self.lost_answers:
             raise self.lost_answers.pop()
 
@@ -172,6 +184,8 @@ class PublisherInMemory:
         #: Further claims by UID, with their allocation results: allocated ones, and prepared ones.
         self.results: dict[str, list[AllocationResult]] = {}
         self.prepared_results: dict[str, list[AllocationResult]] = {}
+        #: The devices of prepared claims, as their checkpoints describe them.
+        self.prepared_hardware: dict[DeviceId, Hardware] = {}
         self.claim_lists = self.claim_reads = 0
         self.list_seconds = 0.0
         self.claim_error: Exception | None = None
@@ -213,14 +227,13 @@ class PublisherInMemory:
             DRIVER,
             self.node,
             self.api,
-            Retention(DRIVER, usage, self._record, clock),
+            Retention(DRIVER, usage, self._record, clock, lambda: self.prepared_hardware),
             PublisherConflicts("identity", "host", "fix", events=events, clock=clock),
             events=events,
             metrics=self.metrics,
             changed_at=self._discovery.changed_at,
             holds_lock=lambda: next(self.lock_checks, self.holds_lock),
-            clock=clock,
-            **options,
+            **({"clock": clock} | options),
         )
         self.relist()
 
@@ -234,6 +247,17 @@ class PublisherInMemory:
     def relist(self) -> None:
         for scope in Scope if self.node else (Scope.SHARED,):
             self.publisher.handle(Relisted(scope, self.api.list(scope).items))
+
+    def run_for(self, seconds: float) -> None:
+        """Let the time pass, and make each step when it is due."""
+        end = self.now + seconds
+        for _ in range(1000):
+            wait = self.step()
+            if wait is None or self.now + wait > end:
+                self.now = end
+                return
+            self.now += wait
+        raise AssertionError("the publisher never comes to rest")
 
     def report(self, *pools: Pool) -> None:
         """The driver reports these pools, but the publisher is busy and does not read them."""

@@ -17,6 +17,8 @@ from dra_driver.publishing.conflicts import (
     PublisherConflicts,
     names_in_use,
 )
+from dra_service.kube.watch import WatchEvent
+from dra_testing.driver.publisher_in_memory import copied, pool
 
 A, B = NodeName("a"), NodeName("b")
 
@@ -158,3 +160,70 @@ def test_a_restart_is_not_a_conflict() -> None:
     cluster.now += 100.0
     assert Machine(cluster, "1").round() == 0.0
     assert cluster.writes == writes
+
+
+# -- what a publisher does with the slices of another one
+
+OLDER, YOUNGER = "2000-01-01T00:00:00Z other host", "2999-01-01T00:00:00Z other host"
+
+
+def mark_slices(harness, mark):
+    """Another publisher puts its mark on all slices."""
+    for item in list(harness.api.items.values()):
+        marked = copied(item)
+        marked["metadata"]["annotations"] = {MARK: mark}
+        harness.handle(WatchEvent("MODIFIED", harness.api.update(marked)))
+
+
+def start_beside(harness, mark):
+    """Start a publisher while the pools a and b have the slices of another one."""
+    harness.publish(pool("a", "x"), pool("b", "y"))
+    mark_slices(harness, mark)
+    harness.start()
+
+
+def test_the_slices_of_an_older_publisher_that_still_runs_are_not_changed(harness):
+    start_beside(harness, OLDER)
+    harness.publish(pool("a", "other"))
+    assert "checking if another instance" in harness.publisher.last_error
+    mark_slices(harness, OLDER)
+    harness.run_for(2 * ANSWER_TIMEOUT)
+    assert harness.api.names("a") == ["x"]
+    assert harness.api.names("b") == ["y"]
+    assert "so this one publishes nothing" in harness.publisher.last_error
+    assert not harness.publisher.withdrawn.is_set()
+
+
+def test_a_publisher_takes_over_all_slices_once_the_older_one_has_stopped(harness):
+    start_beside(harness, OLDER)
+    harness.publish(pool("a", "x"), pool("b", "y"))
+    mark_slices(harness, OLDER)
+    harness.run_for(RETRY_INTERVAL + ANSWER_TIMEOUT)
+    assert harness.publisher.last_error == ""
+    marks = {item["metadata"]["annotations"][MARK] for item in harness.api.items.values()}
+    assert OLDER not in marks
+
+
+def test_a_publisher_does_not_give_way_to_a_younger_one(harness):
+    start_beside(harness, YOUNGER)
+    harness.publish(pool("a", "x", "new"), pool("b", "y"))
+    assert harness.api.names("a") == ["x", "new"]
+
+
+@pytest.mark.parametrize("has_devices", [False, True], ids=["no pools", "cannot prepare claims"])
+def test_a_publisher_with_nothing_to_offer_gives_way_even_to_a_younger_one(harness, has_devices):
+    start_beside(harness, YOUNGER)
+    harness.publisher.limit_to_devices_in_use(has_devices)
+    harness.publish(*([pool("a", "x")] if has_devices else []))
+    mark_slices(harness, YOUNGER)
+    harness.run_for(2 * ANSWER_TIMEOUT)
+    assert harness.api.names("a") == ["x"]
+    assert harness.api.names("b") == ["y"]
+
+
+def test_a_withdrawal_ends_at_once_and_leaves_the_slices_of_another_publisher(harness):
+    start_beside(harness, OLDER)
+    harness.publisher.withdraw()
+    harness.step()
+    assert harness.publisher.withdrawn.is_set()
+    assert len(harness.api.items) == 2

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from dra_core.errors import RETRY_AFTER_MAX, ApiConflict, ApiForbidden, ApiInvalid, ApiUnavailable
+from dra_core.model.taints import DeviceTaint
 from dra_driver.publishing.rate_limits import QUIET, RETRY_MIN
 from dra_driver.publishing.rules import layout
 from dra_driver.publishing.slice_client import Relisted, SliceClient
@@ -14,7 +15,14 @@ from dra_driver.publishing.slice_store import Scope
 from dra_driver.publishing.usage import CHECK_INTERVAL
 from dra_service.kube.client import ApiClient
 from dra_service.kube.watch import WatchEvent
-from dra_testing.driver.publisher_in_memory import DRIVER, NODE, PublisherInMemory, device, pool
+from dra_testing.driver.publisher_in_memory import (
+    DRIVER,
+    NODE,
+    PublisherInMemory,
+    copied,
+    device,
+    pool,
+)
 
 
 def test_a_paused_pool_is_not_delayed_by_one_that_fails(harness: PublisherInMemory) -> None:
@@ -197,3 +205,115 @@ def test_an_invalid_event_does_not_end_the_publishing_thread(
     harness.publisher.handle(Relisted(Scope.SHARED, (invalid,)))
     assert harness.publish(pool("a", "y")) == CHECK_INTERVAL
     assert harness.api.names("a") == ["y"]
+
+
+def test_a_slice_that_was_changed_a_moment_ago_is_updated_without_the_watch(harness) -> None:
+    harness.publish(pool("a", "x"))
+    (item,) = harness.api.items.values()
+    harness.api.update(item)
+    harness.publish(pool("a", "x", "y"))
+    assert "changed by another client" in harness.publisher.last_error
+    harness.step()
+    assert harness.api.names("a") == ["x", "y"]
+
+
+def test_a_slice_that_was_created_anew_a_moment_ago_is_deleted_without_the_watch(harness) -> None:
+    harness.publish(pool("a", "x"))
+    (item,) = harness.api.items.values()
+    item["metadata"]["uid"] = "another"
+    harness.publisher.withdraw()
+    harness.step()
+    assert not harness.publisher.withdrawn.is_set()
+    harness.step()
+    assert harness.api.items == {}
+
+
+def test_a_later_slice_gives_up_a_name_that_a_stranger_has(harness, monkeypatch) -> None:
+    monkeypatch.setattr(layout, "MAX_DEVICES", 1)
+    harness.api.faults_at = {2: ApiConflict("already exists")}
+    tried = []
+    harness.api.check = lambda body: tried.append(body["metadata"]["name"])
+    harness.publish(pool("a", "x", "y"))
+    harness.step()
+    assert harness.api.names("a") == ["x", "y"]
+    assert tried[1] not in harness.api.items
+
+
+def test_a_slice_that_cannot_be_parsed_is_replaced(harness) -> None:
+    harness.publish(pool("a", "x"))
+    (item,) = harness.api.items.values()
+    item["spec"]["devices"] = [{"name": "x", "capacity": {"memory": {"value": "a lot"}}}]
+    harness.start()
+    harness.publish(pool("a", "x"))
+    assert harness.api.devices("a") == [{"name": "x"}]
+
+
+def test_a_gate_that_goes_off_between_dry_run_and_write_withholds_the_device(harness) -> None:
+    harness.publish(pool("a", device("x", binds_to_node=True), "y"))
+    harness.api.dropped = {"bindsToNode"}
+    harness.publish(pool("a", device("x", binds_to_node=True), "y", "z"))
+    assert harness.api.names("a") == ["y", "z"]
+
+
+def test_a_field_of_no_known_feature_that_the_server_drops_is_not_written_forever(harness) -> None:
+    harness.api.dropped = {"attributes"}
+    harness.publish(pool("a", device("x", attributes={"n": 1})))
+    (item,) = harness.api.items.values()
+    labelled = copied(item)
+    labelled["metadata"]["labels"] = {"team": "a"}
+    harness.handle(WatchEvent("MODIFIED", harness.api.update(labelled)))
+    harness.api.writes.clear()
+    harness.step()
+    assert harness.api.writes == []
+    assert [note.partition(":")[0] for note in harness.notes] == ["FieldsDropped"]
+
+
+def test_a_change_by_another_client_is_corrected_although_the_server_drops_a_field(harness) -> None:
+    harness.api.dropped = {"attributes"}
+    harness.publish(pool("a", device("x", attributes={"n": 1})))
+    (item,) = harness.api.items.values()
+    changed = copied(item)
+    changed["spec"]["devices"] = [{"name": "wrong"}]
+    harness.handle(WatchEvent("MODIFIED", harness.api.update(changed)))
+    harness.step()
+    assert harness.api.names("a") == ["x"]
+
+
+def test_a_taint_keeps_its_time_when_the_kubelet_deletes_the_slices(harness) -> None:
+    """A new time would put off the eviction of pods that tolerate the taint for a while."""
+    broken = device("x", taints=(DeviceTaint("a/broken", "NoExecute"),))
+    pools = pool("a", broken), pool("b", broken)
+    harness.publish(*pools)
+    times = {"a": "2026-01-01T10:00:00Z", "b": "2026-01-01T11:00:00Z"}
+    for item in list(harness.api.items.values()):
+        item["spec"]["devices"][0]["taints"][0]["timeAdded"] = times[item["spec"]["pool"]["name"]]
+    harness.start()
+    harness.publish(*pools)
+    harness.api.items.clear()
+    harness.relist()
+    harness.step()
+    assert {name: harness.api.devices(name)[0]["taints"][0]["timeAdded"] for name in "ab"} == times
+
+
+def test_the_longest_retry_after_of_all_pools_counts(harness) -> None:
+    harness.api.faults = {"a": [ApiUnavailable("busy", 20.0)], "b": [ApiInvalid("no")]}
+    assert harness.publish(pool("a", "x"), pool("b", "y")) == 20.0
+
+
+def test_a_slice_that_the_watch_has_not_reported_yet_is_not_created_twice(harness) -> None:
+    """The previous instance has created it just before its end."""
+    harness.publish(pool("a", "x"))
+    created = harness.api.items
+    harness.api.items = {}
+    harness.start()
+    harness.api.items = created
+    harness.publish(pool("a", "x"))
+    harness.step()
+    assert harness.api.names("a") == ["x"]
+
+
+@pytest.mark.parametrize("path", ["spec.pool.name", "spec.devices[1].name"])
+def test_a_rejection_that_names_no_device_of_the_slice_is_reported(harness, path) -> None:
+    harness.api.faults["a"] = [ApiInvalid("denied by a policy", ((path, "no"),))]
+    harness.publish(pool("a", "x"))
+    assert "denied by a policy" in harness.publisher.last_error

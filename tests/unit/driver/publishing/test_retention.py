@@ -6,19 +6,23 @@ import json
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from dra_core import wire
 from dra_core.claims import cdi
 from dra_core.claims.container_edits import ContainerEdits
-from dra_core.errors import ApiForbidden, ApiInvalid, ApiUnavailable
+from dra_core.claims.exclusivity import Hardware
+from dra_core.errors import ApiForbidden, ApiInvalid, ApiUnavailable, StorageError
 from dra_core.model.claims import AllocationResult
-from dra_core.model.devices import Counter, CounterConsumption, Device, DeviceId
+from dra_core.model.devices import REMOVED_ATTRIBUTE, Counter, CounterConsumption, Device, DeviceId
+from dra_core.model.nodes import NodeSelector, NodeSelectorRequirement, NodeSelectorTerm
 from dra_core.model.slices import CounterSet, Nodes, Pool
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import ClaimUID, DeviceName, PoolName
 from dra_core.quantity import Quantity
+from dra_driver.linux import files
 from dra_driver.publishing.discovery import DiscoveryResult
 from dra_driver.publishing.retention import PublishedFile
 from dra_driver.publishing.rules import removed_devices
@@ -415,3 +419,223 @@ def test_a_cdi_file_contains_the_devices_of_its_claim() -> None:
     assert held() == frozenset({identity("n1/a", "x")})
     assert held(admin_access=True) == frozenset(), "admin access does not use a device"
     assert cdi.allocated_devices(b"{", DRIVER) is None
+
+
+@pytest.mark.parametrize("source", ["results", "prepared_results"])
+def test_admin_access_does_not_keep_a_removed_device(harness, source) -> None:
+    harness.publish(pool("a", "x", "y"))
+    result = AllocationResult("r", *identity("a", "x"), admin_access=True)
+    setattr(harness, source, {"monitor": [result]})
+    harness.publish(pool("a", "y"))
+    assert harness.api.names("a") == ["y"]
+    harness.run_for(2 * CHECK_INTERVAL)
+    assert harness.step() is None
+
+
+def test_a_removed_device_stays_while_its_claim_cannot_be_read(harness) -> None:
+    harness.publish(pool("a", "x", "y"))
+    harness.allocated = {identity("a", "x")}
+    harness.publish(pool("a", "y"))
+    harness.claim_error = ApiUnavailable("no answer")
+    harness.run_for(3 * CHECK_INTERVAL)
+    assert tainted(harness) == ["a/x"]
+
+
+def partition(name: str, counter_set: str = "gpu", **fields: Any) -> Device:
+    taken = CounterConsumption(counter_set, counters(memory="2"))
+    return device(name, consumes_counters=(taken,), **fields)
+
+
+def card(memory: str, name: str = "gpu") -> tuple[CounterSet, ...]:
+    return (CounterSet(name, counters(memory=memory)),)
+
+
+def counter_sets(harness: PublisherInMemory) -> dict[str, str]:
+    """The memory of each published counter set."""
+    specs = [item["spec"] for item in harness.api.items.values()]
+    sets = [found for spec in specs for found in spec.get("sharedCounters", ())]
+    return {found["name"]: found["counters"]["memory"]["value"] for found in sets}
+
+
+def prepare(harness: PublisherInMemory, hardware: Hardware) -> None:
+    """A checkpoint has this device of pool a."""
+    device_id = identity("a", hardware.device.name)
+    harness.prepared_hardware[device_id] = hardware
+    harness.prepared_results[str(device_id)] = [AllocationResult("r", *device_id)]
+
+
+def test_without_record_and_slices_a_removed_device_is_restored_from_its_checkpoint(harness):
+    prepare(harness, Hardware(partition("x"), card("4"), Nodes.ALL))
+    harness.publish()
+    assert tainted(harness) == ["a/x"]
+    assert counter_sets(harness) == {"gpu": "4"}
+    assert all(item["spec"]["allNodes"] for item in harness.api.items.values())
+
+
+def test_what_was_published_counts_more_than_an_older_checkpoint(harness) -> None:
+    harness.publish(pool("a", partition("y"), shared_counters=card("8")))
+    harness.allocated = {identity("a", "y")}
+    prepare(harness, Hardware(partition("x"), card("4")))
+    harness.publish()
+    assert sorted(tainted(harness)) == ["a/x", "a/y"]
+    assert counter_sets(harness) == {"gpu": "8"}
+
+
+def test_a_removed_partition_does_not_bring_back_the_former_size_of_its_card(harness) -> None:
+    harness.publish(pool("a", partition("x"), partition("y"), shared_counters=card("8")))
+    harness.allocated = {identity("a", "x")}
+    harness.publish(pool("a", partition("y"), shared_counters=card("4")))
+    assert counter_sets(harness) == {"gpu": "4"}
+
+
+def test_removed_partitions_get_a_type_once_their_pool_requires_one(harness) -> None:
+    kind = f"{DRIVER}/profile"
+    before = (partition("untyped"), partition("typed", attributes={kind: "half"}), device("whole"))
+    harness.publish(pool("a", *before, shared_counters=card("8")))
+    harness.prepared = {"untyped", "typed", "whole"}
+    new = partition("new", attributes={kind: "half"})
+    harness.publish(pool("a", new, shared_counters=card("8"), partition_type_attribute=kind))
+    types = {d["name"]: d.get("attributes", {}).get(kind) for d in harness.api.devices("a")}
+    half, removed = {"string": "half"}, {"string": "removed"}
+    assert types == {"new": half, "untyped": removed, "typed": half, "whole": None}
+
+
+def test_a_removed_device_keeps_its_own_node(harness) -> None:
+    devices = device("x", node_name="n2"), device("y", node_name="n3")
+    harness.publish(pool("a", *devices, nodes=Nodes.EACH_DEVICE))
+    harness.allocated = {identity("a", "x")}
+    harness.publish(pool("a", devices[1], nodes=Nodes.EACH_DEVICE))
+    assert [d.get("nodeName") for d in harness.api.devices("a")] == ["n3", "n2"]
+
+
+def test_without_taints_an_attribute_marks_a_removed_device_that_has_room_for_it(harness) -> None:
+    def marked() -> list[str]:
+        devices = harness.api.devices("a")
+        return [d["name"] for d in devices if REMOVED_ATTRIBUTE in d.get("attributes", {})]
+
+    harness.api.dropped = {"taints"}
+    harness.publish(pool("a", "x", device("full", attributes={f"a{n}": n for n in range(32)})))
+    harness.prepared = {"x", "full"}
+    harness.publish(pool("a"))
+    assert harness.api.names("a") == ["x", "full"]
+    assert marked() == ["x"]
+    harness.api.dropped = set()
+    harness.relist()
+    harness.step()
+    assert tainted(harness) == ["a/x", "a/full"]
+    assert marked() == []
+
+
+@pytest.mark.parametrize(
+    ("reported", "published"),
+    [
+        pytest.param([("a/new", "NoExecute")], "a/new", id="a new fault"),
+        pytest.param([("a/new", "NoExecute", None)], "a/new", id="a taint without a value"),
+        pytest.param([("a/new", "NoExecute"), ("a/b", "Evict")], "a/old", id="an unknown effect"),
+    ],
+)
+def test_a_device_in_use_that_becomes_invalid_follows_its_health(harness, reported, published):
+    harness.publish(pool("a", device("x", taints=(DeviceTaint("a/old", "NoSchedule"),))))
+    harness.prepared = {"x"}
+    taints = tuple(DeviceTaint(*taint) for taint in reported)
+    harness.publish(pool("a", device("x", attributes={"n": 1.5}, taints=taints)))
+    (found,) = harness.api.devices("a")
+    assert [(t["key"], t.get("value")) for t in found["taints"]] == [
+        (published, None),
+        (TAINT, None),
+    ]
+
+
+def test_a_changing_attribute_does_not_rewrite_the_record_each_time(harness, tmp_path) -> None:
+    harness.publish(pool("a", device("x", attributes={"celsius": 40})))
+    (tmp_path / "first").hardlink_to(tmp_path / "published.json")
+    harness.publish(pool("a", device("x", attributes={"celsius": 41})))
+    assert (tmp_path / "first").samefile(tmp_path / "published.json")
+
+
+def test_an_idle_driver_does_not_rewrite_the_record(harness, tmp_path) -> None:
+    harness.publish(pool("a", "x"))
+    (tmp_path / "first").hardlink_to(tmp_path / "published.json")
+    harness.now += 3600.0
+    harness.publish(pool("a", "x"))
+    assert (tmp_path / "first").samefile(tmp_path / "published.json")
+
+
+def test_a_record_of_a_later_format_is_not_used(tmp_path) -> None:
+    record = PublishedFile(tmp_path / "published.json", DRIVER, NODE)
+    record.write([pool("a", "x")])
+    assert record.read() == [pool("a", "x")]
+    content = json.loads((tmp_path / "published.json").read_text())
+    (tmp_path / "published.json").write_text(json.dumps(content | {"version": 2}))
+    assert record.read() == []
+
+
+def test_a_record_that_a_crash_left_half_written_is_removed(harness, tmp_path) -> None:
+    (tmp_path / ".published.json.1234").write_text("{")
+    harness.publish(pool("a", "x"))
+    assert [path.name for path in tmp_path.iterdir()] == ["published.json"]
+
+
+def test_a_record_that_a_full_disk_left_outdated_is_written_later(harness, tmp_path, monkeypatch):
+    harness.publish(pool("a", "x"))
+    with monkeypatch.context() as patch:
+        patch.setattr(files, "write_atomically", Mock(side_effect=StorageError("disk full")))
+        harness.publish(pool("a", "x", "y"))
+    harness.step()
+    assert PublishedFile(tmp_path / "published.json", DRIVER, NODE).read() == [pool("a", "x", "y")]
+
+
+def test_the_record_forgets_a_removed_pool_that_no_claim_uses(harness, tmp_path) -> None:
+    harness.publish(pool("a", "x"), pool("b", "y"))
+    harness.publish(pool("a", "x"))
+    harness.run_for(2 * CHECK_INTERVAL)
+    assert PublishedFile(tmp_path / "published.json", DRIVER, NODE).read() == [pool("a", "x")]
+
+
+def test_a_claim_keeps_its_removed_device_although_its_other_one_is_present(harness) -> None:
+    harness.publish(pool("a", "x", "y"))
+    harness.results = {"claim": [AllocationResult("r", *identity("a", name)) for name in "xy"]}
+    harness.publish(pool("a", "y"))
+    assert tainted(harness) == ["a/x"]
+
+
+def test_a_device_that_is_allocated_just_as_its_last_claim_ends_comes_back(harness) -> None:
+    """In a cluster without taints, the scheduler can allocate it for as long as it is published."""
+    harness.api.dropped = {"taints"}
+    harness.publish(pool("a", "x", "y"))
+    harness.prepared = {"x"}
+    harness.publish(pool("a", "y"))
+    harness.run_for(60.0)
+    harness.prepared = set()
+    harness.step()
+    assert harness.api.names("a") == ["y"]
+    harness.allocated = {identity("a", "x")}
+    harness.run_for(CHECK_INTERVAL)
+    assert harness.api.names("a") == ["y", "x"]
+
+
+def test_a_removed_device_keeps_the_selector_that_its_pool_had(harness) -> None:
+    zone = NodeSelector((NodeSelectorTerm((NodeSelectorRequirement("zone", "In", ("a",)),)),))
+    harness.publish(pool("a", "x", nodes=zone))
+    harness.prepared = {"x"}
+    harness.publish(pool("a", nodes=Nodes.EACH_DEVICE))
+    assert wire.device_from_json(harness.api.devices("a")[0]).node_selector == zone
+
+
+def test_only_the_counters_of_devices_in_use_stay_while_claims_cannot_be_prepared(harness) -> None:
+    cards = (*card("4"), *card("4", "idle"))
+    harness.publish(pool("a", partition("x"), partition("y", "idle"), shared_counters=cards))
+    harness.prepared = {"x"}
+    harness.publisher.limit_to_devices_in_use(True)
+    harness.step()
+    assert counter_sets(harness) == {"gpu": "4"}
+
+
+def test_a_removed_device_loses_the_taint_of_an_unregistered_driver_afterwards(harness):
+    harness.publish(pool("a", "x"))
+    harness.prepared = {"x"}
+    harness.publisher.limit_to_devices_in_use(True)
+    harness.publish(pool("a"))
+    harness.publisher.limit_to_devices_in_use(False)
+    harness.step()
+    assert [taint["key"] for taint in harness.api.devices("a")[0]["taints"]] == [TAINT]

@@ -7,6 +7,7 @@ import pytest
 
 from dra_core.errors import ApiConflict, ApiNotFound, ApiUnavailable
 from dra_core.model.taints import DeviceTaint
+from dra_core.quantity import Quantity
 from dra_driver.publishing.slice_client import SliceClient
 from dra_driver.publishing.slice_store import Scope
 from dra_driver.publishing.usage import AllocationClient
@@ -161,9 +162,10 @@ def test_without_its_node_no_slice_is_written(server):
     server.refuse(404)
     with pytest.raises(ApiNotFound, match="Node 'n1' does not exist; check --node-name"):
         slices.owner()
-    server.answer({"metadata": {"name": "n1"}})
-    with pytest.raises(ApiUnavailable, match="without a name or UID"):
-        slices.owner()
+    for node in ({"metadata": {"name": "n1"}}, {"metadata": {"uid": "u"}}, {}):
+        server.answer(node)
+        with pytest.raises(ApiUnavailable, match="without a name or UID"):
+            slices.owner()
 
 
 def listed(name, *, driver=DRIVER, owned_by=()):
@@ -216,6 +218,8 @@ def test_only_claims_of_the_driver_without_admin_access_keep_a_removed_device(se
         claim("own"),
         claim("theirs", driver="other.example.com"),
         claim("monitor", adminAccess=True),
+        {"metadata": {"name": "pending"}, "status": {}},
+        {"metadata": {"name": "new"}},
     ]
     claims = AllocationClient(server, DRIVER)
     (found,) = claims.of_all()
@@ -225,3 +229,29 @@ def test_only_claims_of_the_driver_without_admin_access_keep_a_removed_device(se
     server.answer({"kind": "Status"})
     with pytest.raises(ApiUnavailable):  # it does not mean that there are no claims
         claims.of_all()
+
+
+def test_the_share_of_a_claim_is_read_with_its_size(server):
+    share = builders.result(DRIVER, "n1", "a", shareID="one", consumedCapacity={"memory": "10Gi"})
+    metadata = {"namespace": "team", "name": "c", "uid": "u"}
+    server.listed = [{"metadata": metadata, "status": builders.allocated(share)}]
+    ((result,),) = AllocationClient(server, DRIVER).of_all().values()
+    assert result.share_id == "one"
+    assert result.consumed_capacity == {"memory": Quantity.parse("10Gi")}
+
+
+def test_a_list_of_slices_for_all_nodes_says_nothing_about_other_drivers(server):
+    server.listed = [listed("of-n2", owned_by=[("Node", "n2")])]
+    others = Mock()
+    slices = SliceClient(server, DRIVER, NODE, others)
+    slices.list(Scope.SHARED)
+    server.answer(json.dumps({"type": "MODIFIED", "object": server.listed[0]}).encode() + b"\n")
+    assert [event.kind for event in slices.watch(Scope.SHARED, "1")] == ["DELETED"]
+    assert others.mock_calls == []
+
+
+def test_a_bookmark_is_not_taken_for_a_slice(server):
+    bookmark = {"metadata": {"resourceVersion": "7"}}
+    server.answer(json.dumps({"type": "BOOKMARK", "object": bookmark}).encode() + b"\n")
+    events = SliceClient(server, DRIVER, NODE, Mock()).watch(Scope.NODE, "1")
+    assert list(events) == [WatchEvent("BOOKMARK", bookmark)]

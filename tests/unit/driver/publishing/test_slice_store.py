@@ -12,7 +12,7 @@ from dra_service.kube.watch import WatchEvent
 from dra_service.process.backoff import TokenBucket
 
 
-def item(name: str, version: int, uid: str = "", *, shared: bool = False) -> dict[str, Any]:
+def item(name: str, version: int | str, uid: str = "", *, shared: bool = False) -> dict[str, Any]:
     where = {"allNodes": True} if shared else {"nodeName": "n1"}
     metadata = {"name": name, "uid": uid or name, "resourceVersion": str(version)}
     return {"metadata": metadata, "spec": {**where, "pool": {"name": "p"}, "version": version}}
@@ -56,6 +56,12 @@ def test_an_own_deletion_is_not_a_change(store: SliceStore) -> None:
     assert store.apply(WatchEvent("ADDED", item("a", 4, "another")))
     assert not store.apply(WatchEvent("DELETED", item("a", 5))), "the deleted one"
     assert store.apply(WatchEvent("DELETED", item("a", 6, "another")))
+
+
+@pytest.mark.parametrize(("cached", "seen"), [("b", "a"), ("b", "7"), ("7", "b")])
+def test_any_other_version_is_newer_if_versions_are_not_numbers(store, cached, seen) -> None:
+    store.update(item("a", cached))
+    assert store.apply(WatchEvent("MODIFIED", item("a", seen)))
 
 
 def test_writes_wait_after_a_burst() -> None:

@@ -184,3 +184,39 @@ def test_fields_of_the_slice_itself_are_stripped() -> None:
     found = features.adapt(given, missing)
     assert found.pool == pool(PLAIN)
     assert found.stripped == dict.fromkeys(missing, 0)
+
+
+def test_a_list_of_several_values_is_left_out_instead_of_shortened() -> None:
+    found = features.adapt(pool(BY_GATE[features.LISTS]), {features.LISTS})
+    assert found.pool == pool(PLAIN)
+
+
+def test_an_informational_taint_does_not_hide_one_with_an_effect() -> None:
+    taints = (DeviceTaint("note", "None"), DeviceTaint("broken", "NoSchedule"))
+    found = features.adapt(pool(replace(PLAIN, taints=taints)), {features.TAINTS})
+    assert names(found) == []
+
+
+def test_a_pool_keeps_what_needs_other_gates_than_the_missing_one() -> None:
+    reported = pool(
+        replace(PLAIN, node_name="n1"),
+        nodes=Nodes.EACH_DEVICE,
+        skip_node_operations=("NodePrepareResources",),
+    )
+    assert features.adapt(reported, {features.TAINTS}).pool == reported
+
+
+def test_only_the_fallback_functions_of_a_device_give_it_other_names() -> None:
+    def named(*new_names: str):
+        return lambda device: [replace(device, name=name) for name in new_names]
+
+    reported = pool(
+        BY_GATE[features.SHARING],
+        fallbacks={
+            features.SHARING: named("plain", "copy"),
+            features.PARTITIONS: named("of-partitions"),
+            features.NODE_OPERATIONS: named("of-no-device-feature"),
+            features.TAINTS: Fallback.WITHHOLD,
+        },
+    )
+    assert [d.name for d in features.replacements(reported, reported.devices[0])] == ["copy"]
