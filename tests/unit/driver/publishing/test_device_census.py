@@ -105,3 +105,10 @@ def test_an_instance_that_stands_by_counts_nothing(harness):
     harness.holds_lock = False
     harness.step()
     assert census(harness) == {}
+
+
+def test_a_namesake_in_another_pool_does_not_hide_a_vanished_device(harness):
+    harness.prepared = set()
+    harness.allocated = {DeviceId(DRIVER, "a", "used")}
+    harness.publish(pool("a", "idle"), pool("b", "used"))
+    assert census(harness) == {"present": 2, "vanished": 1}

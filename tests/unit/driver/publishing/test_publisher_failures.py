@@ -317,3 +317,19 @@ def test_a_rejection_that_names_no_device_of_the_slice_is_reported(harness, path
     harness.api.faults["a"] = [ApiInvalid("denied by a policy", ((path, "no"),))]
     harness.publish(pool("a", "x"))
     assert "denied by a policy" in harness.publisher.last_error
+
+
+@pytest.mark.parametrize("is_limited", [False, True], ids=["withheld", "withdrawn"])
+def test_a_valid_device_that_is_held_back_does_not_count_as_rejected(harness, is_limited) -> None:
+    harness.api.dropped = {"bindsToNode"}
+    harness.publisher.limit_to_devices_in_use(is_limited)
+    harness.publish(pool("a", "x" if is_limited else device("x", binds_to_node=True), "Not_Valid"))
+    assert harness.publisher.last_error == ""
+
+
+def test_a_new_device_is_not_published_even_once_without_a_field_that_it_needs(harness) -> None:
+    harness.api.dropped = {"bindsToNode"}
+    harness.publish(pool("a", "y"))
+    harness.api.writes.clear()
+    harness.publish(pool("a", "y", device("x", binds_to_node=True)))
+    assert harness.api.writes == []

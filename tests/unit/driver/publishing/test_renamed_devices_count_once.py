@@ -17,7 +17,7 @@ from dra_core.model.taints import DeviceTaint
 from dra_core.quantity import Quantity
 from dra_testing.driver.publisher_in_memory import DRIVER, PublisherInMemory, device, pool
 
-GI = {n: Quantity.parse(f"{n}Gi") for n in (0, 10, 20, 30, 40, 60, 80)}
+GI = {n: Quantity.parse(f"{n}Gi") for n in (10, 20, 30, 40, 60, 80)}
 SHARING = ("allowMultipleAllocations", "requestPolicy")
 GPU = device("gpu", allow_multiple_allocations=True, capacity={"memory": Capacity(GI[80])})
 
@@ -67,6 +67,7 @@ def test_a_smaller_capacity_keeps_a_valid_policy():
     harness = PublisherInMemory()
     settle(harness, reported, *SHARING)
     hold(harness, "quarter-0")
+    hold(harness, "quarter-1")
     memory = settle(harness, reported)["gpu"]["capacity"]["memory"]
     assert memory["requestPolicy"] == {"default": "10Gi", "validValues": ["10Gi", "40Gi"]}
 
@@ -232,6 +233,16 @@ def test_a_share_that_is_not_prepared_yet_counts_beside_a_prepared_one(harness):
     assert list(settle(harness, shared(), *SHARING)) == ["quarter-0", "quarter-1", "gpu"]
 
 
+def test_a_part_in_use_is_not_displaced_by_a_share(harness):
+    settle(harness, shared(), *SHARING)
+    hold(harness, "quarter-3")
+    settle(harness, shared())
+    hold(harness, "gpu", share_id="one", consumed_capacity={"memory": GI[20]})
+    found = settle(harness, shared(), *SHARING)
+    assert set(found) == {"quarter-0", "quarter-1", "quarter-3", "gpu"}
+    assert "taints" not in found["quarter-3"]
+
+
 # -- devices that the driver renames
 
 
@@ -246,7 +257,7 @@ def renamed(*devices):
 
 
 def test_a_renamed_device_is_not_offered_while_a_claim_has_its_old_name(harness):
-    settle(harness, pool("a", device("old-0", attributes={"index": 0}), "old-1"))
+    settle(harness, pool("a", "old-1", device("old-0", attributes={"index": 0})))
     hold(harness, "old-0")
     found = settle(harness, renamed("new-0", "new-1"))
     assert list(found) == ["new-1", "old-0"]
