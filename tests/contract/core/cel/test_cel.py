@@ -140,7 +140,7 @@ def test_hostile_expressions(oracle: Oracle) -> None:
         theirs = answer if "panic" in answer else _nearest(answer, ours)
         if len(question["expression"].encode()) > MAX_LENGTH:  # an API server takes none of these
             assert "compileError" in ours
-        elif "panic" in theirs or "exceeded: a" in ours.get("evalError", ""):
+        elif "panic" in theirs or " would have " in ours.get("evalError", ""):
             continue  # known, see known_differences
         elif verdict(theirs) != verdict(ours):
             different.append((question["expression"][:200], theirs, ours))
