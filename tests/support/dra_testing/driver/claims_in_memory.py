@@ -156,13 +156,25 @@ class ClaimsHarness:
         self.others_run = False
         self.controller = None
         self._threads = []
+        self._earlier_threads = set()
         self._calls = []
         (folder / "plugin").mkdir(exist_ok=True)
 
     def start(
-        self, *, boot="first", node="n1", orphans=None, edits_changed=False, pools=(POOL,), **more
+        self,
+        *,
+        boot="first",
+        node="n1",
+        orphans=None,
+        edits_changed=False,
+        pools=(POOL,),
+        recovers=True,
+        **more,
     ):
-        """With ``pools=None``, the driver's first call of ``pools()`` has not ended yet."""
+        """With ``pools=None``, the driver's first call of ``pools()`` has not ended yet.
+
+        With ``recovers=False``, the driver touches a claim only in a call of the kubelet.
+        """
         self.stop()
         self.vendor.calls.clear()
         self.metrics = Metrics()
@@ -187,7 +199,14 @@ class ClaimsHarness:
         self.controller.open()
         if pools is not None:
             self.controller.hardware.set_pools(pools)
-        self.controller.start(self._start_thread)
+        self._earlier_threads = set(threading.enumerate())
+        self.controller.start(self._start_thread if recovers else lambda _name, _work: None)
+        self._threads += self._new_threads("claim")
+
+    def _new_threads(self, name):
+        """The threads of this name that have begun since the driver's start."""
+        threads = set(threading.enumerate()) - self._earlier_threads
+        return [thread for thread in threads if thread.name == name]
 
     def _report(self, reason, note):
         self.notes.append(note)
@@ -200,10 +219,12 @@ class ClaimsHarness:
         return thread
 
     def stop(self):
+        """Returns once the driver can no longer change a file or a claim."""
         if self.controller:
             self.controller.stop(0)
             self.vendor.release()
             assert self.controller.stop(60)
+            self._threads += self._new_threads("device-status")
         for thread in self._threads:
             thread.join(60)
             assert not thread.is_alive()
@@ -237,6 +258,13 @@ class ClaimsHarness:
     def wait_for_call(self, call, times=1):
         """Waits until the vendor has got this call."""
         until(lambda: self.vendor.calls.count(call) >= times)
+
+    def finished(self, operation, result):
+        """How many operations have ended with this result."""
+        count = "dra_driver_claim_operation_seconds_count"
+        prefix = f'{count}{{operation="{operation}",result="{result}"}} '
+        lines = self.metrics.text().splitlines()
+        return sum(float(line.removeprefix(prefix)) for line in lines if line.startswith(prefix))
 
     def checkpoint(self, name):
         return self.folder / "plugin" / "claims" / f"{name}.json"

@@ -270,12 +270,15 @@ def test_a_claim_without_an_allocation_is_refused(driver):
 
 @pytest.fixture
 def instances(tmp_path):
-    """The old and the new instance of a rolling update. They check their files only rarely."""
+    """The old and the new instance of a rolling update.
+
+    Neither recovers claims, because their locks exclude only other processes.
+    """
     old = ClaimsHarness(tmp_path)
     new = ClaimsHarness(tmp_path)
     new.server = old.server
-    old.start()
-    new.start()
+    old.start(recovers=False)
+    new.start(recovers=False)
     yield old, new
     old.stop()
     new.stop()

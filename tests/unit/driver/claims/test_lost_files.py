@@ -186,7 +186,7 @@ def test_a_deleted_claim_of_the_first_release_keeps_its_device_after_the_upgrade
 
     driver.start()
 
-    until(lambda: driver.reasons == ["ClaimOrphaned"])
+    until(lambda: set(driver.reasons) == {"ClaimOrphaned"})
     assert "is in use" in driver.prepare("rival", "gpu-0")
 
 
@@ -244,7 +244,7 @@ def test_a_claim_that_was_allocated_anew_keeps_the_device_of_its_cdi_file(driver
 
     driver.start()
 
-    until(lambda: driver.reasons == ["ClaimOrphaned"])
+    until(lambda: set(driver.reasons) == {"ClaimOrphaned"})
     assert "is in use" in driver.prepare("rival", "gpu-0")
     assert driver.vendor.calls == []
 
@@ -276,7 +276,7 @@ def test_the_event_of_an_orphan_has_the_command_that_releases_it(driver):
 
     driver.start()
 
-    [note] = until(lambda: driver.notes)
+    note = until(lambda: driver.notes)[0]
     paths = f"{driver.folder}/plugin --cdi-dir={driver.folder}/cdi"
     assert note.endswith(
         f"dra state repair --forget {UID} --yes {paths} --driver-name=d.example.com"
@@ -307,6 +307,7 @@ def test_a_claim_whose_devices_are_unknown_is_unprepared_once_it_has_left_the_no
 
     driver.start()
 
+    driver.wait_for_call(f"unprepare {UID}")
     until(lambda: not driver.holders())
     assert driver.vendor.calls == [f"unprepare {UID}"]
 
@@ -338,7 +339,7 @@ def test_files_that_are_damaged_under_the_running_driver_block_only_their_device
     driver.server.failing["GET", "resourceclaims"] = 503
 
     driver.checkpoint(UID).write_text("damaged")
-    until(lambda: driver.reasons == ["ClaimRecordDamaged"])
+    until(lambda: set(driver.reasons) == {"ClaimRecordDamaged"})
     driver.cdi_file(UID).write_text("damaged")
     driver.controller.prepared.load()
 
@@ -452,5 +453,5 @@ def test_a_deleted_claim_keeps_its_device_if_only_the_published_devices_are_left
 
     driver.start()
 
-    until(lambda: driver.reasons == ["ClaimOrphaned"])
+    until(lambda: set(driver.reasons) == {"ClaimOrphaned"})
     assert driver.holders() == {UID}

@@ -22,14 +22,6 @@ def hang_in_prepare(driver, name="a", device="gpu-0", **allocation):
     return call
 
 
-def finished(driver, operation, result):
-    """How many operations have ended with this result."""
-    count = "dra_driver_claim_operation_seconds_count"
-    prefix = f'{count}{{operation="{operation}",result="{result}"}} '
-    lines = driver.metrics.text().splitlines()
-    return sum(float(line.removeprefix(prefix)) for line in lines if line.startswith(prefix))
-
-
 def test_each_claim_of_a_call_succeeds_or_fails_alone(driver):
     for number, name in enumerate(["good", "failing", "deleted"]):
         driver.server.allocate(name, f"gpu-{number}")
@@ -103,16 +95,18 @@ def test_the_claim_timeout_ends_a_call_before_the_kubelet_gives_up(driver):
 
 
 def fail_after_the_timeout(driver):
-    """Lets a prepare of "a" fail after the kubelet's only call for it has timed out."""
+    """Lets a prepare of "a" fail after the kubelet's calls for it have timed out."""
+    driver.start(recovers=False)  # a recovery would discard the error
     driver.server.allocate("a", "gpu-0")
     driver.vendor.failing = {"prepare a"}
     driver.vendor.hold("prepare a")
     call = driver.begin("prepare", "a", timeout=BRIEF)
     driver.wait_for_call("prepare a")
-    assert "still running" in call.error()
+    assert call.error()  # it may have timed out before the prepare began
+    assert "still running" in driver.begin("prepare", "a", timeout=BRIEF).error()
     driver.vendor.failing = set()
     driver.vendor.release()
-    until(lambda: finished(driver, "prepare", "failed") == 1)
+    until(lambda: driver.finished("prepare", "failed") == 1)
 
 
 def test_an_error_after_the_timeout_is_shown_once_at_the_next_call(driver):
@@ -226,7 +220,7 @@ def test_a_prepare_that_the_kubelet_has_given_up_ends_before_the_first_scan(driv
 
     assert driver.begin("prepare", "a", timeout=BRIEF).error()
 
-    until(lambda: finished(driver, "prepare", "failed") == 1)
+    until(lambda: driver.finished("prepare", "failed") == 1)
     assert driver.holders() == set()
 
 
@@ -288,7 +282,8 @@ def give_up_behind_another_claim(driver, **allocation):
     driver.server.allocate("b", "gpu-1", **allocation)
     call = driver.begin("prepare", "b", timeout=BRIEF)
     until(driver.checkpoint("b").exists)
-    assert "still running" in call.error()
+    assert call.error()  # it may have timed out before the prepare began
+    assert "still running" in driver.begin("prepare", "b", timeout=BRIEF).error()
     assert driver.vendor.calls == ["prepare a"]
 
 
@@ -316,7 +311,7 @@ def test_a_prepare_that_nobody_waits_for_leaves_the_hardware_alone(serial, case)
 
     serial.vendor.release()
 
-    until(lambda: finished(serial, "prepare", "failed") == 1)
+    until(lambda: serial.finished("prepare", "failed") == 1)
     assert "prepare b" not in serial.vendor.calls
     assert serial.vendor.unprepared.get("b", []) == []
     assert not serial.checkpoint("b").exists()
@@ -411,6 +406,7 @@ def other_instance(driver):
 
 
 def test_a_claim_is_locked_against_another_instance_until_its_call_ends(driver):
+    driver.start(recovers=False)  # a recovery takes the lock, too
     call = hang_in_prepare(driver)
     with other_instance(driver) as has_lock:
         assert not has_lock
@@ -423,11 +419,13 @@ def test_a_claim_is_locked_against_another_instance_until_its_call_ends(driver):
 
 
 def test_a_call_that_was_given_up_does_not_undo_the_work_of_another_instance(driver):
+    driver.start(recovers=False)  # a recovery takes the lock, too
     assert driver.prepare("a", "gpu-0") == ""
 
-    with other_instance(driver):
+    with other_instance(driver) as has_lock:
+        assert has_lock
         assert driver.begin("unprepare", "a", timeout=BRIEF).error()
-        until(lambda: finished(driver, "unprepare", "failed") == 1)
+        until(lambda: driver.finished("unprepare", "failed") == 1)
 
     assert driver.prepare("a") == ""
     assert driver.vendor.calls == ["prepare a"]

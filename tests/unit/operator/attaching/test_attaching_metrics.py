@@ -54,7 +54,9 @@ def test_each_device_counts_in_its_state(harness):
         pytest.param(False, 10, id="without its time, since the restart"),
     ],
 )
-def test_the_age_of_the_oldest_pending_device(harness, has_timestamp, seconds):
+def test_the_age_of_a_pending_device_survives_a_restart_if_its_claim_has_the_time(
+    harness, has_timestamp, seconds
+):
     harness.fabric.latency = 100
     stored = harness.server.claims[harness.server.allocate("c", result("gpu-0"))]
     if not has_timestamp:
