@@ -167,7 +167,9 @@ def test_a_mistake_is_named_and_stops_no_other_workload(jobs, cause, tmp_path):
 
 @pytest.mark.parametrize("name", ["", None, 7])
 def test_a_workload_needs_a_name(name, tmp_path):
-    (answer,) = simulate(tmp_path, manifest(RAY_CLUSTER, RAY, name))
+    workload = manifest(RAY_CLUSTER, RAY)
+    workload["metadata"]["name"] = name
+    (answer,) = simulate(tmp_path, workload)
     assert "would refuse" in answer["cause"]
     assert "metadata.name" in answer["cause"]
 
