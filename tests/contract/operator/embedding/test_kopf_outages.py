@@ -6,6 +6,7 @@ import pytest
 
 from dra_testing.api.fault_proxy import FaultProxy, administrator
 from dra_testing.objects import builders
+from dra_testing.objects.large_objects import compact
 from dra_testing.operator.faulty_operator import LONG
 from dra_testing.operator.kopf_replica import (
     HANDLER,
@@ -284,15 +285,17 @@ def test_a_claim_that_kopf_cannot_read_stops_no_handler_and_no_eviction(harness,
     odd = builders.claim("odd", builders.request("r", "any"))
     opaque = {"driver": "gpu.example.com", "parameters": {"note": "MARK"}}
     odd["spec"]["devices"]["config"] = [{"opaque": opaque}]
+    harness.pod_with("dev-0", "victim")
     with Replica(harness, HANDLER, WAYS["flag"], KUBECONFIG=str(proxy.kubeconfig)) as replica:
         harness.create_claim("before")
         harness.wait_labelled("before")
 
-        harness.create(odd)
+        # With spaces in its parameters, an API server would refuse every patch of the claim.
+        claims = f"/apis/resource.k8s.io/v1/namespaces/{harness.name}/resourceclaims"
+        harness.cluster.client.ok("POST", claims, compact(odd))
 
         harness.create_claim("after")
         harness.wait_labelled("after")
-        harness.pod_with("dev-0", "victim")
         harness.rule("broken")
         wait_for("the pod is evicted", lambda: not harness.remaining(), LONG)
         assert replica.stop(LONG) == 0
