@@ -25,6 +25,7 @@ RELEASES = {
     "0.8.0": "306b2611",
     "0.9.0": "9d7f3af3",
     "0.10.0": "97f4f445",
+    "0.11.0": "b5ce384c",
 }
 FIRST = RELEASES["1037c30"]
 #: The commit to compare with: `make bench AGAINST=…`.
