@@ -9,10 +9,13 @@ import importlib
 import inspect
 import re
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, Final
 
 from dra_docs import source, surface
 from dra_docs.markdown import blocks, code, docstring, fence, table
+
+#: The field that the classes of Kubernetes' objects share. A page describes it only once.
+_UNKNOWN: Final = "unknown"
 
 
 def page(module_name: str) -> str:
@@ -22,6 +25,8 @@ def page(module_name: str) -> str:
     for name, value in names.items():
         if section := _section(value):
             sections.setdefault(section, []).append(_definition(name, names))
+    if description := _unknown_field(names):
+        sections["Classes"].insert(0, description)
     aliases = [(code(n), code(_alias(v))) for n, v in names.items() if not _section(v)]
     if aliases:
         sections["Other types"] = [table(["Name", "Type"], aliases)]
@@ -29,6 +34,20 @@ def page(module_name: str) -> str:
     return blocks(
         docstring(inspect.getdoc(module)).replace("\n\n:\n", "\n"),
         *(blocks(f"## {title}", *sections[title]) for title in order if title in sections),
+    )
+
+
+def _unknown_field(public: Mapping[str, Any]) -> str:
+    """Returns the paragraph about the field ``unknown``, or "" if no class has that field."""
+    classes = []
+    for name, value in public.items():
+        if _UNKNOWN in getattr(value, "__dataclass_fields__", ()):
+            classes.append(name)
+    if not classes:
+        return ""
+    return (
+        f"The optional field `{_UNKNOWN}` of {code(*classes)} keeps the JSON fields that this "
+        "version does not know, as a `Mapping[str, Any]`."
     )
 
 
@@ -72,12 +91,12 @@ def _definition(name: str, public: Mapping[str, Any]) -> str:
 def _fields(module: source.Module, node: ast.ClassDef) -> Iterator[list[str]]:
     for field in node.body:
         if isinstance(field, ast.AnnAssign) and (name := source.assigned_name(field))[0] != "_":
+            if name == _UNKNOWN:
+                continue
             default = module.text(field.value).replace("empty_map()", "{}") if field.value else ""
             internal = default.startswith(("_", "lambda", "field(", "dict"))
             shown = "optional" if internal else code(default)
             meaning = docstring(module.comment(field))
-            if name == "unknown":  # every class of the API's objects has it
-                meaning = "JSON fields that this version does not know. They are kept as they are."
             yield [code(name), code(ast.unparse(field.annotation)), shown, meaning]
 
 

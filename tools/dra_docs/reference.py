@@ -51,13 +51,17 @@ def pages() -> dict[str, str]:
 
 def _commands() -> str:
     def rows(context: click.Context) -> list[list[str]]:
-        return [[_flag(flag, context), *_meaning(flag)] for flag in surface.flags(context)]
+        flags = [flag for flag in surface.flags(context) if "--recursive" not in flag.opts]
+        return [[_flag(flag, context), *_meaning(flag)] for flag in flags]
 
     header = ["Flag", "Default", "Meaning"]
     commands = {context: rows(context) for context in surface.commands()}
     connecting = [c for c in commands if any("--context" in f.opts for f in surface.flags(c))]
     shared = [row for row in rows(connecting[0]) if all(row in commands[c] for c in connecting)]
-    parts = ["`dra` and `kubectl dra` are the same program. Each command has `--help`."]
+    parts = [
+        "`dra` and `kubectl dra` are the same program. Each command has `--help`.",
+        "Directories are always read recursively, so `-R` and `--recursive` have no effect.",
+    ]
     for context, own in commands.items():
         path = context.command_path.split()
         connects = context in connecting
