@@ -6,9 +6,13 @@ import subprocess
 import sys
 
 import pytest
+import structlog
 
 from dra_sandbox import log_excerpts
 from testcluster.repository import REPOSITORY
+
+#: Before 25.4, structlog logs an ExceptionGroup without its members.
+LOGS_MEMBERS = "exceptions" in structlog.tracebacks.Stack.__dataclass_fields__
 
 DRIVER = """
 from dra_driver import api
@@ -112,18 +116,21 @@ def test_causes_and_the_last_message_are_shown_however_long_the_log_is():
 def report_of_task_groups(*errors):
     command = [sys.executable, "-c", TASK_GROUPS, *errors]
     done = subprocess.run(command, capture_output=True, text=True, check=True)
-    if '"exceptions"' not in done.stderr:
-        pytest.skip("this version of structlog does not log the members of a group")
     return log_excerpts.readable(done.stderr)
 
 
 def test_equal_members_of_an_exception_group_are_shown_once():
     text = report_of_task_groups("OSError: no firmware", "OSError: no firmware")
-    assert text.count("in flash\n  |   | OSError: no firmware") == 1
     assert text.endswith("This exception was raised 2 times.")
+    if LOGS_MEMBERS:
+        assert text.count("in flash\n  |   | OSError: no firmware") == 1
 
 
 def test_groups_with_other_members_are_shown_too():
     text = report_of_task_groups("OSError: no firmware", "ValueError: bad slot", "OSError: busy")
-    assert "| ValueError: bad slot" in text
-    assert re.search("raised 2 times. The last time, it was .*OSError: busy", text)
+    if LOGS_MEMBERS:
+        assert "| ValueError: bad slot" in text
+        assert re.search("raised 2 times. The last time, it was .*OSError: busy", text)
+    else:
+        assert text.count("\nExceptionGroup: ") == 1
+        assert text.endswith("This exception was raised 3 times.")
