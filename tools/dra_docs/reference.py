@@ -60,7 +60,7 @@ def _commands() -> str:
     shared = [row for row in rows(connecting[0]) if all(row in commands[c] for c in connecting)]
     parts = [
         "`dra` and `kubectl dra` are the same program. Each command has `--help`.",
-        "Directories are always read recursively, so `-R` and `--recursive` have no effect.",
+        "Commands that take `-f DIR` read it recursively, and ignore `-R` and `--recursive`.",
     ]
     for context, own in commands.items():
         path = context.command_path.split()
