@@ -70,14 +70,12 @@ def drop_disabled(
     before, _ = read(kind, old, server) if old is not None else ({}, [])
     if subresource == "status":
         new = {**new, "spec": before.get("spec", {})}
-        drop_gated_fields(kind, new, before, server, "status")
+        _drop_from_status(kind, new, before, server)
     else:
         if "status" in new:
             new = {**new, "status": before.get("status", {})}
         used = before if version_134.applies(server) else {"spec": before.get("spec", {})}
         drop_gated_fields(kind, new, used, server)
-    if kind == "ResourceClaim" and subresource == "status":
-        _drop_deallocated(new["status"], before.get("status", {}))
     if kind == "DeviceTaintRule" and old is not None and not subresource:
         _reset_time(new["spec"]["taint"], before["spec"]["taint"])
     return {**obj, **new}
@@ -129,6 +127,21 @@ def results(status: Mapping[str, Any]) -> list[JSON]:
 
 def allocated(status: Mapping[str, Any]) -> set[DeviceKey]:
     return {device_key(result) for result in results(status)}
+
+
+def _drop_from_status(kind: str, new: JSON, before: JSON, server: Server) -> None:
+    """Removes the fields of disabled gates, and a claim's entries for deallocated devices.
+
+    The order matters, because a device is identified by its ``shareID``, too, which has a gate.
+    """
+    if kind != "ResourceClaim":
+        drop_gated_fields(kind, new, before, server, "status")
+    elif version_134.applies(server):
+        _drop_deallocated(new["status"], before.get("status", {}))
+        drop_gated_fields(kind, new, before, server, "status")
+    else:
+        drop_gated_fields(kind, new, before, server, "status")
+        _drop_deallocated(new["status"], before.get("status", {}))
 
 
 def _drop_deallocated(status: JSON, before: Mapping[str, Any]) -> None:

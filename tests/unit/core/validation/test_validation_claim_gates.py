@@ -223,3 +223,19 @@ def test_1_34_counts_the_time_of_an_allocation_as_a_binding_condition() -> None:
         allocation = found["status"]["allocation"]
         assert ("allocationTimestamp" in allocation) is kept
         assert ("bindingConditions" in allocation["devices"]["results"][0]) is kept
+
+
+@pytest.mark.parametrize(("minor", "kept"), [(34, False), (35, True)])
+def test_1_34_takes_a_share_id_that_it_drops_for_another_device(minor, kept):
+    plain = claim({"name": "r", "exactly": {"deviceClassName": "c"}})
+    device = {"driver": "d", "pool": "p", "device": "x"}
+
+    def allocated(**more):
+        results = [{"request": "r", **device, **more}]
+        status = {"allocation": {"devices": {"results": results}}, "devices": [device]}
+        return {**plain, "status": status}
+
+    new = allocated(shareID="0a1b2c3d-0000-4000-8000-000000000001")
+    found = drop_disabled("ResourceClaim", new, allocated(), Server(minor), subresource="status")
+    assert "shareID" not in found["status"]["allocation"]["devices"]["results"][0]
+    assert ("devices" in found["status"]) is kept
