@@ -253,10 +253,12 @@ def test_probes_and_metrics_show_the_state(operator: Operator) -> None:
     status, body = operator.get("/readyz")
     assert status == 200, body
     assert "this instance" in body
+    # The operator updates this metric once a second, and can be ready before that.
+    for plural in ("pods", "resourceclaims", "resourceslices", "devicetaintrules"):
+        sample = f'dra_operator_watch_up{{resource="{plural}"}} 1'
+        wait_for(sample, lambda sample=sample: sample in operator.get("/metrics")[1])
     text = operator.get("/metrics")[1]
     assert "dra_operator_leading 1" in text
-    for plural in ("pods", "resourceclaims", "resourceslices", "devicetaintrules"):
-        assert f'dra_operator_watch_up{{resource="{plural}"}} 1' in text
     assert 'dra_operator_eviction_attempts_total{result="evicted"}' in text
 
 
