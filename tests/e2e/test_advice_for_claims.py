@@ -56,6 +56,11 @@ class Driver:
         self.process.wait_for("registered with the kubelet", timeout=TIMEOUT)
         wait_for("the slices", lambda: slices_of(self.cluster, self.name), TIMEOUT)
 
+    def wait_until_unregistered(self):
+        log = self.cluster.record.layout.log("kubelet")
+        line = re.compile(f'"Unregistered DRA plugin".* driverName="{self.name}"')
+        wait_for(f"the kubelet has lost {self.name}", lambda: line.search(log.read_text()), TIMEOUT)
+
     def restart(self, *flags, count=4):
         self.process.stop()
         self.start(*flags, count=count)
@@ -275,6 +280,8 @@ def test_waiting_pods_leave_a_driver_that_is_gone_for_good(cluster, start_driver
     other.start("--option=uuid-seed=other")
     choices = [{"name": "a", "deviceClassName": OTHER}, {"name": "b", "deviceClassName": GPU}]
     other.process.stop()
+    # A pod that the kubelet has begun to prepare would need the driver to terminate.
+    other.wait_until_unregistered()
     web = Deployment(team, claim("web", {"name": "gpu", "firstAvailable": choices}), replicas=2)
     Doctor(cluster).advice("device-gone")
     web.delete_pods()
