@@ -134,8 +134,10 @@ def test_mistakes_of_the_driver_and_of_users_are_named(sandbox):
     sandbox.apply(CLAIM.format("typo", {"mistak": ""}))
     expected["typo"] = "field 'mistak' is not known"
     for name, text in expected.items():
+        # The first attempt can fail for another reason: the driver may not be registered yet.
         sandbox.wait(
-            f"pod {name} fails", lambda name=name: "FailedPrepare" in str(sandbox.events(name))
+            f"pod {name} fails with {text}",
+            lambda name=name, text=text: text in "\n".join(sandbox.events(name)),
         )
         with pytest.raises(SandboxFailed, match=re.escape(text)):
             sandbox.wait_for_pod(name, timeout=0)
