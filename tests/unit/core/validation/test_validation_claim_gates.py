@@ -226,7 +226,7 @@ def test_1_34_counts_the_time_of_an_allocation_as_a_binding_condition() -> None:
 
 
 @pytest.mark.parametrize(("minor", "kept"), [(34, False), (35, True)])
-def test_1_34_takes_a_share_id_that_it_drops_for_another_device(minor, kept):
+def test_1_34_drops_the_status_of_a_device_that_gets_a_disabled_share_id(minor, kept):
     plain = claim({"name": "r", "exactly": {"deviceClassName": "c"}})
     device = {"driver": "d", "pool": "p", "device": "x"}
 
