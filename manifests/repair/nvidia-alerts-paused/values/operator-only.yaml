@@ -1,4 +1,4 @@
-# For dragoman's chart, with any recipe for NVIDIA: repairs do not need our driver. Leave this file out if pods use that driver's
-# devices, such as /dev/fuse.
+# For a first installation of dragoman's chart, with any recipe for NVIDIA: repairs do not need our driver. In an upgrade, this
+# file removes an installed driver, whose pods then stay Terminating.
 driver:
   enabled: false
