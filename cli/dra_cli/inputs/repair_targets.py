@@ -16,7 +16,6 @@ from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import Selector
 from dra_core.errors import ApiForbidden, ApiNotFound, InvalidValue, listed
 from dra_core.model.devices import DeviceId
-from dra_core.pools import hardware
 from dra_core.pools.cards import Card
 from dra_core.repair import device_repair, pauses, repair_policy
 from dra_core.repair.device_repair import DeviceRepair, Outcome
@@ -62,9 +61,7 @@ def find(  # noqa: PLR0917 - one parameter for each command-line argument
     policy = _policy(client, policy_name, card, [item for item in pool if item.id in card.devices])
     if policy.spec is None:
         raise InvalidValue(f"DeviceRepairPolicy {policy.name} has a mistake: {policy.mistake}")
-    devices = card.devices
-    if not policy.spec.by_card:
-        devices = hardware.together({item.id: policy.spec.links(item) for item in pool})[device]
+    devices = policy.spec.groups({item.id: policy.spec.links(item) for item in pool}, cards)[device]
     return Target(card, device, devices, policy, policy.spec)
 
 
