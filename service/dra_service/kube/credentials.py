@@ -22,7 +22,7 @@ import urllib3
 
 from dra_core import passwords
 from dra_core.errors import ApiUnauthorized
-from dra_service.kube import kuberc
+from dra_service.kube import kuberc, trust
 from dra_service.kube.exec_plugin import ExecPlugin
 from dra_service.kube.kubeconfig import Entry, Target, refusal
 from dra_service.kube.oidc import OidcToken
@@ -176,17 +176,12 @@ class Credentials:
         return token
 
     def _context(self, authority: bytes, certificate: bytes, key: bytes) -> ssl.SSLContext:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        # As in Go: any certificate of the bundle is trusted, also one without the extensions that
-        # VERIFY_X509_STRICT demands, and the common name is not a host name.
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-        context.hostname_checks_common_name = False
+        needs_authorities = self.verifies and (bool(authority) or self.url.startswith("https:"))
+        context = trust.context(
+            data=authority, needs_authorities=needs_authorities, accepts_common_name=False
+        )
         if not self.verifies:
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        elif authority:
-            context.load_verify_locations(cadata=authority.decode("ascii", "ignore"))
-        elif self.url.startswith("https:"):
-            context.load_default_certs()
         if certificate:
             with tempfile.TemporaryDirectory() as folder:  # ssl reads keys only from files
                 (file := Path(folder, "client.pem")).write_bytes(certificate + b"\n" + key)
