@@ -68,9 +68,9 @@ def _of_policies(cluster: ClusterSnapshot) -> Iterator[Repair]:
 
 
 def pause_role(pod: JSON) -> str:
-    """Returns "gate" or "holder" for a pod that keeps others off its node, otherwise ""."""
+    """Returns the role of a repair's pod that keeps others off its node, otherwise ""."""
     role = labels_of(pod).get(ROLE_LABEL, "")
-    return role if role in (Role.GATE, Role.HOLDER) and not has_ended(pod) else ""
+    return role if role in (Role.GATE, Role.HOLDER, Role.GUARD) and not has_ended(pod) else ""
 
 
 def holders(cluster: ClusterSnapshot) -> dict[str, JSON]:

@@ -46,6 +46,7 @@ def setup(manager: Manager) -> None:
                 daemon_sets=settings.driver_daemonsets,
                 client_daemon_sets=settings.client_daemonsets,
                 pause_priority_class=settings.pause_priority_class,
+                operator_pod=(manager.lease_namespace, settings.identity),
                 max_rebooting_nodes=max_rebooting_nodes,
                 history_days=settings.repair_history_days,
                 history_limit=settings.repair_history_limit,

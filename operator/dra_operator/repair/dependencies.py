@@ -23,6 +23,8 @@ class RepairSettings:
     daemon_sets: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     client_daemon_sets: Mapping[str, Sequence[tuple[str, str]]] = field(default_factory=dict)
     pause_priority_class: str = ""
+    #: The namespace and the name that the operator's pod has, if it runs in the cluster.
+    operator_pod: tuple[str, str] | None = None
     #: None if the operator asks for no reboots.
     max_rebooting_nodes: int | None = None
     history_days: int = config.HISTORY_DAYS

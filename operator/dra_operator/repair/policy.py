@@ -21,7 +21,7 @@ from dra_core.repair.repair_progress import Repair
 from dra_core.repair.repair_states import Phase
 from dra_core.repair.repair_steps import Wait
 from dra_core.wire.pods import is_deleting
-from dra_operator.repair import actions, planning
+from dra_operator.repair import actions, guard_requests, guards, planning
 from dra_operator.repair.actions import CreatePod, Step
 from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.history import History
@@ -91,13 +91,15 @@ class PolicyRunner:
             observed = self._observer.from_store(policy, reads)
         except (ApiError, InvalidValue) as error:
             return self._refuse(policy, error)
-        next_steps = planning.moves(observed)
-        if not next_steps:
+        moving = list(planning.moves(observed))
+        guard_changes = guards.changes(observed)
+        moving += [item.repair for item in guard_changes.missing]
+        if not moving and guard_changes.is_empty:
             observed, plan = self._plan(observed, reads, {})
             if not _needs_write(observed, plan):
                 return self._finish(observed, plan)
         with self._dependencies.write_lock:
-            return self._act(observed, reads, list(next_steps))
+            return self._act(observed, reads, moving)
 
     def _act(self, draft: Observed, reads: Reads, moving: Sequence[Repair]) -> float:
         """Decide again from fresh reads, and carry that out. Returns the seconds to wait.
@@ -110,6 +112,7 @@ class PolicyRunner:
             return self._refuse(draft.policy, error)
         if observed is None:
             return _SOON
+        observed = guard_requests.send(self._dependencies, observed, reads)
         moves = planning.moves(observed)
         results = {repair: self._perform(observed, repair, step) for repair, step in moves.items()}
         observed, plan = self._plan(observed, reads, results)

@@ -8,7 +8,7 @@ from dra_core.repair.repair_progress import Repair
 from dra_core.repair.repair_states import Remedy
 from dra_core.wire.metadata import created_at
 from dra_core.wire.pods import has_ended, is_deleting, phase_of
-from dra_operator.repair import pod_results, restarts
+from dra_operator.repair import guards, pod_results, restarts
 from dra_operator.repair.actions import Action, DeleteClaim, DeletePod, Step
 from dra_operator.repair.nodes import is_ready
 from dra_operator.repair.observed import Observed
@@ -115,7 +115,7 @@ def _why_not_yet(observed: Observed, repair: Repair) -> str:
         return "its last try is being wound up"
     card = observed.card_of(repair)
     if repair.name in observed.maintenances and (wait := card.obstacle()):
-        return wait.text
+        return guards.with_advice(card, wait).text
     return ""
 
 

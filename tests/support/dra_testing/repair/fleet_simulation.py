@@ -266,7 +266,7 @@ class FleetSimulation(NvidiaSimulation):
         if target_node(pod) in self.down:
             return
         deadline = created_at(pod) + timedelta(seconds=pod["spec"]["activeDeadlineSeconds"])
-        is_sleeper = role_of(pod) in ("gate", "holder")
+        is_sleeper = role_of(pod) in ("gate", "holder", "guard", "keeper")
         if self.reset_by.get(name) in self.hanging and not has_ended(pod):
             return
         if is_deleting(pod) or has_ended(pod):
@@ -296,7 +296,8 @@ class FleetSimulation(NvidiaSimulation):
         if node and not dry_run:
             if role_of(body) == "repair" and self.clients_on(node):
                 self.violations.append("a reset was created beside a client")
-            if any(pod["spec"].get("nodeName") == node for pod in self.live(role_of(body))):
+            rivals = [] if role_of(body) in ("guard", "keeper") else self.live(role_of(body))
+            if any(pod["spec"].get("nodeName") == node for pod in rivals):
                 self.violations.append(f"node {node} has two pauses")
             if len(self._pods_on(node)) >= self.pod_slots:
                 self.violations.append("the kubelet has killed a pod to admit one of the pause")

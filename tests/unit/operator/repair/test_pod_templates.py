@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from dra_core.model.devices import DeviceId
-from dra_core.repair import pauses, repair_pods
+from dra_core.repair import guard_pods, pauses, repair_pods
 from dra_core.repair.repair_progress import Phase, Repair
 
 JOB = SimpleNamespace(timeout=60, device_class="gpu")
@@ -51,6 +51,8 @@ def test_each_pod_keeps_karpenter_off_its_node_unless_the_template_decides(metad
     pods = [repair_pods.pod(template, JOB, "policy", repair, {}) for repair in repairs]
     pods.append(pauses.gate(template, "policy", REPAIR, 60, ""))
     pods.append(pauses.holder(template, "policy", REPAIR, 60, ["nvidia/driver"]))
+    pods.append(guard_pods.guard(template, "policy", REPAIR, "", None))
+    pods.append(guard_pods.keeper(template, "policy", REPAIR))
 
     values = {repair_pods.role_of(p): p["metadata"]["annotations"][DO_NOT_DISRUPT] for p in pods}
 
