@@ -275,3 +275,18 @@ def test_each_renamed_device_loses_only_its_own_shares(harness):
     found = settle(harness, renamed(replace(GPU, name="new-0"), replace(GPU, name="new-1")))
     assert found["new-0"]["capacity"]["memory"]["value"] == "70Gi"
     assert found["new-1"]["capacity"]["memory"]["value"] == "50Gi"
+
+
+def test_one_of_several_copies_in_use_consumes_the_counters_of_its_device():
+    taken = CounterConsumption("card", {"units": Counter(Quantity.whole(1))})
+    reported = pool(
+        "a",
+        device("half", consumes_counters=(taken,)),
+        shared_counters=(CounterSet("card", {"units": Counter(Quantity.whole(2))}),),
+        fallbacks={"DRAPartitionableDevices": lambda _: [device("half-a"), device("half-b")]},
+    )
+    harness = PublisherInMemory()
+    assert list(settle(harness, reported, "consumesCounters")) == ["half-a", "half-b"]
+    hold(harness, "half-a")
+    found = settle(harness, reported)
+    assert found["half-a"]["consumesCounters"][0]["counters"] == {"units": {"value": "1"}}
