@@ -31,8 +31,7 @@ PodUID = NewType("PodUID", str)
 #: Bytes of ``sockaddr_un.sun_path``, without the terminating NUL.
 SOCKET_PATH_MAX: Final = 103 if sys.platform == "darwin" else 107
 
-_CDI_VENDOR: Final = re.compile(r"[A-Za-z]([A-Za-z0-9_.-]*[A-Za-z0-9])?")
-_CDI_CLASS: Final = re.compile(r"[A-Za-z]([A-Za-z0-9_-]*[A-Za-z0-9])?")
+_CDI_VENDOR_OR_CLASS: Final = re.compile(r"[A-Za-z]([A-Za-z0-9_.-]*[A-Za-z0-9])?")
 _CDI_DEVICE: Final = re.compile(r"[A-Za-z0-9]([A-Za-z0-9_.:-]*[A-Za-z0-9])?")
 _UID: Final = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?")
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -92,7 +91,7 @@ def is_uuid(value: str) -> bool:
 
 def check_cdi_kind(value: str) -> str:
     vendor, _, name = value.partition("/")
-    valid = bool(_CDI_VENDOR.fullmatch(vendor) and _CDI_CLASS.fullmatch(name))
+    valid = all(map(_CDI_VENDOR_OR_CLASS.fullmatch, (vendor, name)))
     rule = "use vendor/class, each starting with a letter, e.g. 'k8s.gpu.example.com/claim'"
     return _check("CDI kind", value, valid, rule)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import socket
 import tomllib
@@ -11,11 +10,10 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path, PurePath
 from typing import Any, Final, TypeVar
 
-import yaml
-
 from dra_cli.doctor.node import KUBELET_SOCKET, Containerd, Folder, NodeFolders
 from dra_cli.inputs.options import CDI_FOLDERS
 from dra_core.errors import InvalidObject, InvalidValue
+from dra_service.manifests import cdi_files
 
 T = TypeVar("T")
 
@@ -79,6 +77,15 @@ def _folder(path: Path) -> Folder:
     return Folder(path, exists=True, error="" if os.access(path, os.W_OK) else "is not writable")
 
 
+def driver_runs(plugin_dir: Path) -> bool:
+    """Returns whether a driver serves the kubelet from this directory."""
+    sockets = filter(Path.is_socket, plugin_dir.glob("dra*.sock"))
+    try:
+        return any(_read_each(sockets, _is_served).values())
+    except OSError:  # as for a path that is too long; the socket at least exists
+        return True
+
+
 def _is_served(path: Path) -> bool:
     """Returns whether a process listens on the Unix socket."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
@@ -96,8 +103,6 @@ def _decoded(path: Path) -> Any:
     """Parses a CDI file. For a syntax error, returns an InvalidObject instead of raising it."""
     content = path.read_bytes()
     try:
-        return json.loads(content) if path.suffix == ".json" else yaml.safe_load(content)
-    except (ValueError, yaml.YAMLError) as error:
-        return InvalidObject(" ".join(str(error).split()))
-    except (AttributeError, LookupError):  # as for `!!bool a`
-        return InvalidObject("a value does not fit its YAML tag")
+        return cdi_files.parse(content)
+    except ValueError as error:
+        return InvalidObject(str(error))

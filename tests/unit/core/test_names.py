@@ -43,7 +43,7 @@ def test_a_uid_with_a_path_is_refused(value: str) -> None:
         names.check_uid("claim UID", value)
 
 
-@pytest.mark.parametrize("value", ["1gpu/claim", "bad/vendor/x", "v/1gpu", "v/", "/c", "v/a.b"])
+@pytest.mark.parametrize("value", ["1gpu/claim", "bad/vendor/x", "v/1gpu", "v/", "/c", "v/a."])
 def test_bad_cdi_kinds(value: str) -> None:
     with pytest.raises(InvalidName, match="CDI kind"):
         names.check_cdi_kind(value)
