@@ -42,9 +42,11 @@ def namespace(cluster_node, start_driver, tmp_path):
     driver.finish()
 
 
-def consumer(name, part):
+def consumer(name, part, **fields):
     expression = f"device.attributes['{VENDOR}'].?part.orValue('') == '{part}'"
-    wanted = template(name, request("r", VENDOR, selectors=[{"cel": {"expression": expression}}]))
+    wanted = template(
+        name, request("r", VENDOR, selectors=[{"cel": {"expression": expression}}], **fields)
+    )
     return wanted, sleeping_pod(name, {"r": {"resourceClaimTemplateName": name}}, {"a": ["r"]})
 
 
@@ -65,7 +67,8 @@ def test_a_partition_waits_for_the_card_of_a_pod_that_was_deleted_by_force(names
     (tmp_path / "busy").touch()  # the card cannot be released
     namespace.cluster.kubectl("-n", namespace.name, "delete", "pod", "whole", "--force")
 
-    namespace.apply(*consumer("half", "part-half-0"))
+    # Without the toleration, the taint of the failed unprepare would keep the pod off the node.
+    namespace.apply(*consumer("half", "part-half-0", tolerations=[{"operator": "Exists"}]))
 
     def refusals():
         events = namespace.get("events")["items"]

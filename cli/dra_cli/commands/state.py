@@ -7,14 +7,15 @@ refuses the command on Windows.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import time
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from dra_cli import terminal
-from dra_cli.inputs import options
+from dra_cli.inputs import node_folders, options
 from dra_core import names
 from dra_core.errors import InvalidValue, counted
 from dra_core.names import ClaimUID
@@ -25,14 +26,18 @@ if TYPE_CHECKING:
 
 _Command = Callable[..., Any]
 
+#: Seconds to wait for the driver's unprepare.
+_UNPREPARE_TIMEOUT: Final = 60.0
+
 
 @click.group(cls=help_pages.Group)
 def state() -> None:
     """Inspect and repair a driver's checkpoints of prepared claims.
 
     A driver built with dragoman keeps a checkpoint file for each claim that it has prepared. These
-    commands read the driver's plugin directory on a node, or a copy of it. They need neither a
-    running driver nor an API server. The driver also repairs its own files when it starts.
+    commands read the driver's plugin directory on a node, or a copy of it. Except for
+    --unprepare, they need neither a running driver nor an API server. The driver also repairs its
+    own files when it starts.
 
     Examples:
       # List the claims that the driver for host devices has prepared
@@ -115,12 +120,20 @@ def verify(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> int:
 @state.command()
 @_folder_options
 @click.option(
+    "--unprepare",
+    "unprepared",
+    multiple=True,
+    metavar="UID",
+    help="Have the driver unprepare this claim, and release its devices if that succeeds. First "
+    "make sure that no container uses them. The flag can be repeated.",
+)
+@click.option(
     "--forget",
     "forgotten",
     multiple=True,
     metavar="UID",
-    help="Delete all files of this claim to release its devices. First make sure that no "
-    "container uses them. The flag can be repeated.",
+    help="Release this claim's devices without the driver's unprepare, for hardware that is gone. "
+    "Nothing is wiped, so the next pod can get the last one's data. The flag can be repeated.",
 )
 @click.option(
     "--yes",
@@ -128,12 +141,20 @@ def verify(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> int:
     help="Apply the changes. Without this flag, the command only prints them.",
 )
 def repair(
-    *, folder: Path, cdi_dir: Path, driver_name: str | None, forgotten: Sequence[str], yes: bool
-) -> None:
-    """Restore missing CDI files, and rename damaged checkpoints.
+    *,
+    folder: Path,
+    cdi_dir: Path,
+    driver_name: str | None,
+    unprepared: Sequence[str],
+    forgotten: Sequence[str],
+    yes: bool,
+) -> int:
+    """Restore missing CDI files, rename damaged checkpoints, and release claims.
 
     DIRECTORY is the driver's plugin directory on a node, or a copy of it. The command changes
     nothing without --yes. You do not need to stop the driver.
+
+    Exit status: 1 if a claim of --unprepare still has its devices.
 
     Examples:
       # Show what would be repaired
@@ -146,23 +167,61 @@ def repair(
 
     inspection = _open(folder, cdi_dir, driver_name)
     claims = {claim.uid: claim for claim in inspection.claims()}
-    for uid in forgotten:
-        if uid not in claims:
-            raise InvalidValue(f"--forget {uid}: no such claim; see dra state inspect {folder}")
+    _check_uids(folder, claims, unprepared, forgotten)
     actions = {uid: REPAIRS[claim.state] for uid, claim in claims.items() if claim.state in REPAIRS}
-    actions |= {ClaimUID(uid): "delete all files" for uid in forgotten}
+    actions |= {ClaimUID(uid): "have the driver unprepare it" for uid in unprepared}
+    actions |= {ClaimUID(uid): "delete all files; nothing is wiped" for uid in forgotten}
     for uid, action in actions.items():
         terminal.line(f"{_title(claims[uid])}: {action}")
         if not yes:
             continue
-        if uid not in forgotten:
+        if uid in unprepared:
+            inspection.request_unprepare(uid)
+        elif uid not in forgotten:
             inspection.repair(uid)
         elif warning := inspection.forget(uid):
             terminal.notice(f"warning: {warning}")
+    requested = [claim for uid, claim in claims.items() if uid in unprepared]
+    if yes and requested and not _wait_until_released(inspection, folder, requested):
+        return 1
     if actions:
         terminal.line("done" if yes else "nothing was changed; add --yes to apply these repairs")
     else:
         terminal.line("nothing to repair")
+    return 0
+
+
+def _check_uids(
+    folder: Path, known: Collection[str], unprepared: Sequence[str], forgotten: Sequence[str]
+) -> None:
+    for flag, uids in (("--unprepare", unprepared), ("--forget", forgotten)):
+        for uid in uids:
+            if uid not in known:
+                raise InvalidValue(f"{flag} {uid}: no such claim; see dra state inspect {folder}")
+    for uid in set(unprepared) & set(forgotten):
+        raise InvalidValue(f"claim {uid} has both --unprepare and --forget; use only one of them")
+
+
+def _wait_until_released(
+    inspection: Inspection, folder: Path, claims: Sequence[ClaimFiles]
+) -> bool:
+    """Waits for the driver, and says which claims keep their devices. Returns whether none does."""
+    if node_folders.driver_runs(folder):
+        deadline = time.monotonic() + _UNPREPARE_TIMEOUT
+        pending = (
+            f"the driver has not finished within {_UNPREPARE_TIMEOUT:g} s, and goes on; see its "
+            f"log, and dra state inspect {folder}"
+        )
+    else:
+        deadline = time.monotonic()
+        pending = "the driver is not running; it unprepares the claim when it starts"
+    are_released = True
+    for claim in claims:
+        answer = inspection.wait_for_unprepare(claim.uid, deadline)
+        if answer != "":
+            terminal.notice(f"{_title(claim)} keeps its devices: {answer or pending}")
+            are_released = False
+    return are_released
 
 
 def _open(folder: Path, cdi_dir: Path, driver_name: str | None) -> Inspection:

@@ -88,13 +88,20 @@ def _awaited(pod: JSON, cluster: Cluster) -> str:
     return text
 
 
-def drivers(pod: JSON, cluster: Cluster) -> set[str]:
-    """Returns the drivers of the pod's devices, also of those with admin access."""
+def claims(pod: JSON, cluster: Cluster) -> list[JSON]:
+    """Returns those claims of the pod that exist, also the one for its extended resources."""
     namespace = pod["metadata"].get("namespace") or "default"
     names = [*claim_names(pod).values(), extended_claim_status(pod).get("resourceClaimName")]
+    found = (
+        cluster.find("ResourceClaim", namespace, name) for name in dict.fromkeys(names) if name
+    )
+    return list(filter(None, found))
+
+
+def drivers(pod: JSON, cluster: Cluster) -> set[str]:
+    """Returns the drivers of the pod's devices, also of those with admin access."""
     needed: set[str] = set()
-    for name in filter(None, names):
-        claim = cluster.find("ResourceClaim", namespace, name) or {}
+    for claim in claims(pod, cluster):
         allocation = ALLOCATION.read(status_of(claim).get("allocation") or {}, "status.allocation")
         needed.update(result.driver for result in allocation.devices.results)
     return needed

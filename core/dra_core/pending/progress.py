@@ -20,7 +20,7 @@ from dra_core.allocation.explaining.trials import Trials
 from dra_core.allocation.placement.feasible_nodes import SchedulingContext, scheduling_context
 from dra_core.allocation.placement.nodes import missing_labels
 from dra_core.allocation.reasons import REMARKS, Code, Finding, cause_of
-from dra_core.cluster import refused_writes, terminating
+from dra_core.cluster import claim_failures, refused_writes, terminating
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.control.eviction import pod_groups
 from dra_core.errors import counted, listed
@@ -197,10 +197,14 @@ def _explain_deleted(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
         text = f"{name} {state}, but its finalizer {listed(finalizers)} keeps it; it was {removal}"
         return Finding(code, text, {"finalizers": finalizers})
     deleted = Finding(code, f"{name} is being {removal}")
+    failures = tuple(
+        Finding(code, claim_failures.describe(event), {"driver": event.get("reportingComponent")})
+        for event in claim_failures.failed_unprepares(pod, cluster)
+    )
     if not terminating.is_overdue(pod, cluster):
-        return deleted
+        return replace(deleted, details=failures)
     facts = {"overdue": True, "drivers": sorted(terminating.drivers(pod, cluster))}
-    details = (deleted,) if deleted.code is Code.POD_EVICTED else ()
+    details = (deleted, *failures) if deleted.code is Code.POD_EVICTED else failures
     return Finding(deleted.code, f"{name} {terminating.describe(pod, cluster)}", facts, details)
 
 

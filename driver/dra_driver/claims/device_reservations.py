@@ -157,6 +157,14 @@ class DeviceReservations:
                 uid: reservation.results or () for uid, reservation in self._reservations.items()
             }
 
+    def uses_in(self, pool: PoolName) -> dict[ClaimUID, list[Use]]:
+        """Returns the devices that each claim has in the pool, or in an unknown one."""
+        with self._lock:
+            return {
+                uid: [use for use in self._uses(reservation, pool) if use.result.pool in (pool, "")]
+                for uid, reservation in self._reservations.items()
+            }
+
     def hardware(self) -> dict[DeviceId, Hardware]:
         """Returns what the checkpoints say about the devices in use, without admin access."""
         with self._lock:

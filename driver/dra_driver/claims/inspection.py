@@ -6,6 +6,7 @@ restore lost checkpoints from the API server and prepare claims again.
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass, replace
 from enum import Enum
 from pathlib import Path
@@ -18,7 +19,7 @@ from dra_core.errors import InvalidObject, InvalidValue, StorageError, listed
 from dra_core.model.devices import DeviceId
 from dra_core.names import ClaimUID, DriverName
 from dra_driver.claims.cdi_directory import CdiDirectory
-from dra_driver.claims.checkpoint_directory import CheckpointDirectory
+from dra_driver.claims.checkpoint_directory import CheckpointDirectory, Note
 from dra_driver.claims.claim_locks import ClaimLocks
 from dra_driver.claims.large_claims import LargeClaims
 from dra_driver.claims.metadata_directory import METADATA_DIR, MetadataDirectory
@@ -43,6 +44,9 @@ REPAIRS: Final = {
     State.NO_CDI_FILE: "write the CDI file from the checkpoint",
     State.DAMAGED: "rename the checkpoint, so that the driver reads the claim from the API server",
 }
+
+#: Seconds between two looks for the driver's answer.
+_POLL_INTERVAL: Final = 0.1
 
 _NO_CDI_FILE: Final = "its CDI file is missing or damaged; run dra state repair to restore it"
 _NO_CHECKPOINT: Final = "its checkpoint is lost; the driver reads the claim from the API server"
@@ -134,8 +138,27 @@ class Inspection:
             if checkpoint is not None:
                 self._cdi_directory.write(uid, checkpoint.cdi)
 
+    def request_unprepare(self, uid: ClaimUID) -> None:
+        """Ask the driver to unprepare a claim. If it is not running, it does so when it starts."""
+        self._checkpoints.open()
+        self._checkpoints.write_note(uid, Note.REQUEST, "")
+
+    def wait_for_unprepare(self, uid: ClaimUID, deadline: float) -> str | None:
+        """Returns "" once the claim is released, or the driver's reason why it is not.
+
+        Returns None if there is no answer by ``deadline``, a monotonic time.
+        """
+        while self._checkpoints.has(uid) or self._cdi_directory.has(uid):
+            if answer := self._checkpoints.note(uid, Note.REQUEST):
+                self._checkpoints.remove_note(uid, Note.REQUEST)
+                return answer
+            if time.monotonic() >= deadline:
+                return None
+            time.sleep(_POLL_INTERVAL)
+        return ""
+
     def forget(self, uid: ClaimUID) -> str:
-        """Delete all files of a claim, so that other claims can have its devices.
+        """Delete all files of a claim, so that other claims can have its devices as they are.
 
         Returns a warning if its device metadata cannot be deleted, which reserves no device.
         """

@@ -14,6 +14,13 @@ from dra_driver.process.event_recorder import EventRecorder
 _REASON: Final = "ClaimRecoveryFailed"
 
 
+def public_cause(error: BaseException) -> str:
+    """Returns what an Event may say of an error. An unexpected one may contain a secret."""
+    if isinstance(error, DraError):
+        return str(error)
+    return f"the driver failed unexpectedly ({type(error).__name__}), see its log"
+
+
 class RecoveryFailures:
     """Sends one Event for each claim and cause, and renews it before it expires. Thread-safe."""
 
@@ -23,10 +30,7 @@ class RecoveryFailures:
         self._notes: dict[str, str] = {}
 
     def add(self, claim: ClaimReference, error: BaseException) -> None:
-        if isinstance(error, DraError):
-            cause = str(error)
-        else:  # the text of an unexpected exception may contain a secret
-            cause = f"the driver failed unexpectedly ({type(error).__name__}), see its log"
+        cause = public_cause(error)
         # `dra doctor` matches the Event to the claim by the UID, which str(claim) includes.
         note = f"cannot prepare claim {claim} again, so its devices may not work: {cause}"
         with self._lock:

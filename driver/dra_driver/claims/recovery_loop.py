@@ -3,7 +3,7 @@
 The kubelet does not repeat NodePrepareResources for a running pod, or after a driver restart. A
 claim is prepared again after a reboot, if its checkpoint or its CDI file is damaged or missing, or
 if the driver reports that its container edits have changed. A claim that was half prepared when the
-driver ended is unprepared.
+driver ended is unprepared, and so is one for which ``dra state repair`` asks.
 """
 
 from __future__ import annotations
@@ -73,7 +73,10 @@ class Recovery:
                     # Any edits_changed() from the constructor or the first pools() is handled by
                     # now.
                     self._recoverer.end_startup()
-                self._recover(self._due(list_candidates()))
+                requested = self._prepared.unprepare_requests()
+                for claim in requested:  # somebody waits for the answer
+                    self._attempts.pop(claim, None)
+                self._recover(self._due({*list_candidates(), *requested}))
                 list_candidates = self._recoverer.unfinished
                 self._recoverer.renew_events()
             except StorageError as error:

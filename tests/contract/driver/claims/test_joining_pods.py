@@ -34,7 +34,7 @@ def user(name):
 @contextlib.contextmanager
 def joined_claim(folder, version):
     """The pod "old" is terminating, since the card is busy, and "new" has just been created."""
-    with Sandbox.start("join", nodes=(NODE,), version=version) as sandbox:
+    with Sandbox.start("join", nodes=(NODE,), version=version, check_paths=True) as sandbox:
         options = {"folder": str(folder)}
         sandbox.run_driver(NODE, VendorDriver, options, environment=VENDOR_PROGRAM["environment"])
         sandbox.apply(builders.device_class(VENDOR, VENDOR))
@@ -57,9 +57,9 @@ def pod_names(sandbox):
     return [pod["metadata"]["name"] for pod in sandbox.objects("Pod")]
 
 
-def test_an_older_kubelet_starts_the_pod_which_then_keeps_its_device(short_path):
+def test_with_an_older_kubelet_the_pod_does_not_start_until_it_is_created_again(short_path):
     with joined_claim(short_path, "1.36") as sandbox:
-        sandbox.wait_for_pod("new")
+        wait_for("the runtime refuses", lambda: "is-absent" in str(sandbox.events("new")))
         wait_for("the old pod is gone", lambda: pod_names(sandbox) == ["new"])
         sandbox.stop_driver(NODE)
         before = calls(short_path)
@@ -73,6 +73,8 @@ def test_an_older_kubelet_starts_the_pod_which_then_keeps_its_device(short_path)
         assert len(list(sandbox.node(NODE).cdi.iterdir())) == 1
         sandbox.delete("Pod", "new")
         assert list(sandbox.node(NODE).cdi.iterdir()) == []
+        sandbox.apply(user("new"))
+        sandbox.wait_for_pod("new")
 
 
 def test_a_newer_kubelet_holds_the_pod_back_until_the_claim_is_unprepared(short_path):

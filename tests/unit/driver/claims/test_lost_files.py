@@ -279,7 +279,7 @@ def test_the_event_of_an_orphan_has_the_command_that_releases_it(driver):
     note = until(lambda: driver.notes)[0]
     paths = f"{driver.folder}/plugin --cdi-dir={driver.folder}/cdi"
     assert note.endswith(
-        f"dra state repair --forget {UID} --yes {paths} --driver-name=d.example.com"
+        f"dra state repair --unprepare {UID} --yes {paths} --driver-name=d.example.com"
     )
 
 

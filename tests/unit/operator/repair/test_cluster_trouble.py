@@ -4,7 +4,7 @@ from itertools import pairwise
 
 import pytest
 
-from dra_core.model.taints import UNREGISTERED_KEY
+from dra_core.model.taints import UNPREPARE_FAILED_KEY, UNREGISTERED_KEY
 from dra_core.repair.repair_pods import role_of
 from dra_core.wire.metadata import created_at
 from dra_testing.repair.card_simulation import CardSimulation
@@ -367,3 +367,18 @@ def test_a_missing_card_is_not_blamed_while_its_driver_withholds_devices(is_with
     cluster.seconds += HOUR
     cluster.run(40)
     assert cluster.repair()["phase"] == ("Returned" if is_withheld else "Failed")
+
+
+@pytest.mark.parametrize(
+    ("pattern", "is_repaired"),
+    [
+        pytest.param({"keyPrefix": "dra"}, False, id="a prefix"),
+        pytest.param({"key": UNPREPARE_FAILED_KEY}, True, id="its key"),
+    ],
+)
+def test_a_failed_unprepare_starts_only_a_repair_that_names_its_taint(pattern, is_repaired):
+    taints = [{**pattern, "effects": ["NoSchedule"]}]
+    cluster = FleetSimulation(when={"taints": taints, "for": "0s"})
+    cluster.fail(cluster.cards[0], key=UNPREPARE_FAILED_KEY, value="")
+    cluster.run(10)
+    assert bool(cluster.drains) is is_repaired

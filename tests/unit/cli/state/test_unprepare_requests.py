@@ -1,0 +1,94 @@
+"""``dra state repair`` releases an orphaned claim through the vendor's ``unprepare``."""
+
+import uuid
+
+import pytest
+
+from dra_cli.inputs import node_folders
+from dra_driver.claims import inspection, recovery_loop
+from dra_testing.driver.claims_in_memory import DRIVER, TICK, ClaimsHarness, until
+from dra_testing.programs.command_line import dra
+
+UID = str(uuid.UUID(int=1))
+
+
+@pytest.fixture
+def node(tmp_path, monkeypatch):
+    """A running driver with the claims ``UID`` and "healthy", each reserved for a pod."""
+    harness = ClaimsHarness(tmp_path)
+    monkeypatch.setattr(recovery_loop, "INTERVAL", TICK)
+    monkeypatch.setattr(inspection, "_POLL_INTERVAL", TICK)
+    monkeypatch.setattr(node_folders, "driver_runs", lambda _: True)  # the harness has no socket
+    harness.start()
+    assert harness.prepare(UID, "gpu-0", pods=["tenant"]) == ""
+    assert harness.prepare("healthy", "gpu-1", pods=["neighbour"]) == ""
+    harness.vendor.calls.clear()
+    yield harness
+    harness.stop()
+
+
+def repair(node, *flags):
+    folders = node.folder / "plugin", f"--cdi-dir={node.folder / 'cdi'}"
+    return dra("state", "repair", *folders, f"--driver-name={DRIVER}", *flags)
+
+
+@pytest.mark.parametrize("has_checkpoint", [True, False], ids=["checkpoint", "only a CDI file"])
+def test_the_claim_is_released_only_when_its_unprepare_succeeds(node, has_checkpoint):
+    del node.server.claims[UID]
+    if not has_checkpoint:
+        node.checkpoint(UID).unlink()
+    node.vendor.failing = {f"unprepare {UID}"}
+
+    failed = repair(node, "--unprepare", UID, "--yes")
+
+    assert failed.status == 1
+    assert "keeps its devices: the device is busy" in failed.err
+    assert "is in use" in node.prepare("next", "gpu-0")
+    node.vendor.failing = set()
+    until(lambda: UID not in node.holders())
+    assert node.vendor.unprepared[UID] == ["gpu-0"]
+    assert node.prepare("next") == ""
+
+
+def test_the_command_waits_for_the_driver(node):
+    del node.server.claims[UID]
+    assert repair(node, "--unprepare", UID, "--yes").status == 0
+    assert node.vendor.calls == [f"unprepare {UID}"]
+    assert node.checkpoint("healthy").exists()
+
+
+def test_the_devices_of_a_running_pod_are_not_wiped(node):
+    refused = repair(node, "--unprepare", UID, "--yes")
+    assert refused.status == 1
+    assert "still reserved for tenant" in refused.err
+    assert node.vendor.calls == []
+    assert node.prepare(UID) == ""
+
+
+def test_nothing_is_wiped_while_the_api_server_is_down(node):
+    node.server.failing["GET"] = 503
+    assert repair(node, "--unprepare", UID, "--yes").status == 1
+    assert node.vendor.calls == []
+
+
+def test_a_stopped_driver_unprepares_the_claim_when_it_starts(node, monkeypatch):
+    node.stop()
+    monkeypatch.setattr(node_folders, "driver_runs", lambda _: False)
+    del node.server.claims[UID]
+
+    waiting = repair(node, "--unprepare", UID, "--yes")
+
+    assert waiting.status == 1
+    assert "the driver is not running" in waiting.err
+    node.start()
+    until(lambda: node.holders() == {"healthy"})
+    assert node.vendor.calls == [f"unprepare {UID}"]
+
+
+def test_forget_says_that_nothing_is_wiped(node):
+    assert "nothing is wiped" in repair(node, "--forget", UID).out
+
+
+def test_a_claim_cannot_be_both_unprepared_and_forgotten(node):
+    assert repair(node, "--forget", UID, "--unprepare", UID, "--yes").status == 2
+    assert node.checkpoint(UID).exists()
