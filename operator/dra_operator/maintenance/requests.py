@@ -15,7 +15,7 @@ from typing import Final
 import structlog
 
 from dra_core.control.maintenance import Group, Maintenance
-from dra_core.errors import ApiError
+from dra_core.errors import ApiBusy, ApiError
 from dra_core.model.reduced import Pod
 from dra_operator.maintenance.budgets import exceeded_budget
 from dra_operator.maintenance.dependencies import Dependencies
@@ -166,7 +166,7 @@ class GroupRequests:
         A request without a response may still succeed. After errors other than a refusal, only
         reading the pod tells.
         """
-        if isinstance(error, EvictionRefused):
+        if isinstance(error, EvictionRefused | ApiBusy):
             return True
         if not error.status:
             return False
@@ -176,7 +176,7 @@ class GroupRequests:
             return False
 
     def _refusal(self, error: ApiError) -> Answer:
-        is_refused = error.status == HTTPStatus.TOO_MANY_REQUESTS
+        is_refused = error.status == HTTPStatus.TOO_MANY_REQUESTS and not isinstance(error, ApiBusy)
         return Answer(
             at=self._dependencies.clock.monotonic(),
             reason=error.detail if is_refused else str(error),
@@ -186,7 +186,9 @@ class GroupRequests:
 
 
 def _is_postponed(error: ApiError) -> bool:
-    """Returns whether a 429 comes from something other than a budget, such as a webhook."""
+    """Returns whether a refusal comes from something other than a budget, such as a webhook."""
+    if not isinstance(error, EvictionRefused):
+        return False
     return error.status == HTTPStatus.TOO_MANY_REQUESTS and _BUDGET not in error.detail
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import random
 
 import pytest
 import structlog.testing
@@ -21,19 +22,29 @@ class Server(LeaseClient):
         self.lease: LeaseRecord | None = None
         self.error: Exception | None = None
         self._versions = itertools.count(1)
+        #: The seconds that a request takes, and the methods of all requests.
+        self.delay = 0.0
+        self.requests: list[str] = []
+        self.loses_answers = False
 
     def read(self) -> LeaseRecord | None:
+        self.requests.append("read")
+        self.seconds += self.delay
         if self.error:
             raise self.error
         return self.lease
 
     def write(self, holder: str, last: LeaseRecord | None, seconds: int) -> LeaseRecord:
+        self.requests.append("write")
+        self.seconds += self.delay
         if self.error:
             raise self.error
         if (last.version if last else None) != (self.lease.version if self.lease else None):
             raise ApiConflict("409")
         version = str(next(self._versions))
         self.lease = LeaseRecord(holder, f"{self.seconds}+{seconds}", version)
+        if self.loses_answers:
+            raise ApiUnavailable("no answer")
         return self.lease
 
 
@@ -143,19 +154,62 @@ def test_of_two_concurrent_writes_one_succeeds(server: Server, a: Instance, b: I
     assert (a.is_leader, b.is_leader) == (True, False)
 
 
-def test_a_server_too_slow_for_the_lease_is_reported(
-    server: Server, a: Instance, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def read() -> None:
-        server.seconds += 12.0
-
-    monkeypatch.setattr(server, "read", read)
+def test_a_server_too_slow_for_the_lease_is_reported(server: Server, a: Instance) -> None:
+    server.delay = 12.0
     with structlog.testing.capture_logs() as logs:
         a.election.renew()
     assert not a.is_leader
     assert [(log["event"], log["seconds"]) for log in logs] == [
         ("not acting as leader because updating the lease took too long", 12)
     ]
+
+
+def test_a_renewal_is_one_request(server: Server, a: Instance) -> None:
+    run(server, 6, a)
+    assert server.requests == ["read", "write", "write", "write"]
+
+
+@pytest.mark.parametrize("delay", [2.6, 3.4, 4.0, 4.9])
+def test_a_new_leader_keeps_its_term_on_a_slow_server(server, a, delay) -> None:
+    server.delay = delay
+    terms = set()
+    for _ in range(20):
+        pause = a.election.renew()
+        server.seconds += pause
+        terms.add(a.election.term)
+    assert terms == {1}
+
+
+def test_a_loss_is_logged_even_if_the_same_renewal_wins_the_lease_back(server, a) -> None:
+    a.election.renew()
+    server.seconds += 11
+    with structlog.testing.capture_logs() as logs:
+        a.election.renew()
+    assert [log["event"] for log in logs] == ["no longer leader", "became leader"]
+    assert a.changes == 2
+
+
+def test_the_leader_keeps_its_term_after_a_lost_answer(server, a, b) -> None:
+    run(server, 20, a, b)
+    server.loses_answers = True
+    run(server, 2, a, b)
+    server.loses_answers = False
+    run(server, 30, a, b)
+    assert a.election.term == 1
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_delays_lost_answers_and_deletions_never_give_two_leaders(server, a, b, seed) -> None:
+    rng = random.Random(seed)
+    run(server, 4, a, b)
+    for number in range(300):
+        server.delay = rng.choice([0.0, 0.0, 1.0, 4.0])
+        server.loses_answers = rng.random() < 0.2
+        if number % 60 == 10:
+            server.lease = None
+        rng.choice([a, b]).election.renew()
+        assert not (a.is_leader and b.is_leader)
+        server.seconds += rng.choice([0.0, 2.0])
 
 
 def test_a_lease_keeps_the_labels_and_annotations_by_which_helm_owns_it() -> None:

@@ -50,6 +50,9 @@ GOING = "unable to create new content in namespace ns because it is being termin
     ("error", "raised"),
     [
         (ApiBusy("POST x: 429: a budget", 10.0), EvictionRefused),
+        (ApiBusy('POST x: 429: admission webhook "vms" denied the request', 1.0), EvictionRefused),
+        (ApiBusy("POST x: 429: Too Many Requests", 1.0), ApiBusy),
+        (ApiBusy("POST x: 429: Too many requests, please try again later."), ApiBusy),
         (ApiUnavailable("POST x: no answer"), ApiUnavailable),
         (ApiConflict(f"POST x: 409: {REPLACED}"), ApiConflict),
         (ApiConflict(f"POST x: 409: {CHANGED}"), ApiUnavailable),
