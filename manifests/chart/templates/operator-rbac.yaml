@@ -18,9 +18,9 @@ rules:
   - {apiGroups: [resource.k8s.io], resources: [devicetaintrules], verbs: [get, list, watch, create, delete]}
   - {apiGroups: [dragoman.internal], resources: [devicemaintenances], verbs: [get, list, watch]}
   - {apiGroups: [dragoman.internal], resources: [devicemaintenances/status], verbs: [patch]}
-  - apiGroups: [apiextensions.k8s.io]
-    resources: [customresourcedefinitions]
-    resourceNames: [devicemaintenances.dragoman.internal]
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [validatingadmissionpolicies]
+    resourceNames: [dragoman-operator-own-rules]
     verbs: [get]
   # This resource does not exist. The admission policy applies to whoever has this permission.
   - {apiGroups: [dragoman.internal], resources: [policies], resourceNames: [operator], verbs: [obey]}

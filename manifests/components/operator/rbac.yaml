@@ -44,9 +44,9 @@ rules:
     resourceNames: [operator]
     verbs: [obey]
   # The owner of test rules and of taints after failed attachments, so that uninstalling deletes them.
-  - apiGroups: [apiextensions.k8s.io]
-    resources: [customresourcedefinitions]
-    resourceNames: [devicemaintenances.dragoman.internal]
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [validatingadmissionpolicies]
+    resourceNames: [dragoman-operator-own-rules]
     verbs: [get]
   # (evict) Sets the condition EvictionInProgress.
   - apiGroups: [resource.k8s.io]

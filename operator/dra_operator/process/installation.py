@@ -8,14 +8,13 @@ from typing import Final
 
 import structlog
 
-from dra_core.control import maintenance
 from dra_core.errors import ApiError, ApiForbidden, ApiNotFound
 from dra_service.kube.client import JSON, ApiClient
 
 _log = structlog.get_logger(__name__)
 
 _REVIEWS: Final = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
-_CRD: Final = f"{maintenance.PLURAL}.{maintenance.GROUP}"
+_OWNER: Final = "dragoman-operator-own-rules"
 #: Seconds for which an answer about permissions is cached.
 _RECHECK: Final = 10.0
 DELETING_HINT: Final = (
@@ -37,18 +36,20 @@ def is_allowed(api: ApiClient, **attributes: str) -> bool:
 def owners(api: ApiClient) -> list[JSON]:
     """Returns ``ownerReferences`` with which a rule is deleted when the operator is uninstalled.
 
-    The owner is the CRD of DeviceMaintenances: it has no namespace, and the same name in every
-    installation. It is read each time, since an outdated UID would get the rule deleted at once.
-    Raises ApiError.
+    The owner is the admission policy for the operator's rules: it has no namespace, has the same
+    name in every installation, and does not outlast an uninstall as the CRDs do. It is read each
+    time, since an outdated UID would get the rule deleted at once. Raises ApiError.
     """
-    version = "apiextensions.k8s.io/v1"
+    version = "admissionregistration.k8s.io/v1"
     try:
-        crd = api.request("GET", f"/apis/{version}/customresourcedefinitions/{_CRD}")
-    except (ApiNotFound, ApiForbidden) as error:
+        policy = api.request("GET", f"/apis/{version}/validatingadmissionpolicies/{_OWNER}")
+    except ApiNotFound:
+        return []  # the operator was not installed from the manifests, as in a sandbox
+    except ApiForbidden as error:
         _log.warning("rule has no owner and would outlast an uninstall", error=str(error))
         return []
-    uid = crd["metadata"]["uid"]
-    return [{"apiVersion": version, "kind": "CustomResourceDefinition", "name": _CRD, "uid": uid}]
+    kind = "ValidatingAdmissionPolicy"
+    return [{"apiVersion": version, "kind": kind, "name": _OWNER, "uid": policy["metadata"]["uid"]}]
 
 
 class DeletionRights:

@@ -619,17 +619,20 @@ def test_uninstalling_removes_the_rules_that_the_operator_had_no_time_to_delete(
         own = (rule for rule in rules if rule["name"].startswith("dragoman-"))
         return [[owner["uid"] for owner in rule.get("ownerReferences", ())] for rule in own]
 
-    harness.cluster.apply(MANIFESTS / "components/operator/devicemaintenance.yaml")
-    crd = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/"
-    crd += "devicemaintenances.dragoman.internal"
+    admission = MANIFESTS / "components/operator/admission.yaml"
+    policy = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies/"
+    policy += "dragoman-operator-own-rules"
     api = ApiClient.connect(harness.kubeconfig())
     device = DeviceId(DriverName("gone.example.com"), PoolName("p"), DeviceName("dev-0"))
     taint = TemporaryTaint(device, dt.datetime.now(dt.UTC) + dt.timedelta(minutes=15))
     assert TaintRuleClient(api, lambda _: harness.rules).create(taint)
     ProbeRuleClient(api, lambda _: harness.rules).create()
-    assert owners() == [[harness.cluster.api("GET", crd)["metadata"]["uid"]]] * 2
-    harness.cluster.api("DELETE", crd)
-    wait_for("no rule is left", lambda: not owners(), timeout=60)
+    assert owners() == [[harness.cluster.api("GET", policy)["metadata"]["uid"]]] * 2
+    harness.cluster.api("DELETE", policy)
+    try:
+        wait_for("no rule is left", lambda: not owners(), timeout=60)
+    finally:
+        harness.cluster.apply(admission)  # for the tests that share this cluster
 
 
 def test_a_pod_keeps_the_finalizer_of_another_kopf_operator(harness: EvictionHarness) -> None:

@@ -44,10 +44,10 @@ CONDITION_FIELDS = {
     "message": "text",
     "lastTransitionTime": "2026-01-01T12:00:00Z",
 }
-CRD = {
-    "apiVersion": "apiextensions.k8s.io/v1",
-    "kind": "CustomResourceDefinition",
-    "name": "devicemaintenances.dragoman.internal",
+POLICY = {
+    "apiVersion": "admissionregistration.k8s.io/v1",
+    "kind": "ValidatingAdmissionPolicy",
+    "name": "dragoman-operator-own-rules",
 }
 MAINTENANCE = {
     "metadata": {
@@ -175,13 +175,13 @@ def test_a_drain_tells_its_pod_from_a_namesake(api, metadata, runs):
 
 
 def test_a_probe_rule_selects_no_device_and_has_no_effect(api):
-    api.answer({"metadata": {"uid": "crd-uid"}})
+    api.answer({"metadata": {"uid": "policy-uid"}})
     client = ProbeRuleClient(api, path)
     name = client.create()
     client.delete(name)
     metadata = {
         "name": Text("dragoman-probe-[0-9a-f]+"),
-        "ownerReferences": [CRD | {"uid": "crd-uid"}],
+        "ownerReferences": [POLICY | {"uid": "policy-uid"}],
     }
     spec = {
         "deviceSelector": {"driver": "dragoman-probe.invalid"},
@@ -235,12 +235,12 @@ def test_a_temporary_taint_has_its_end_and_the_present_installation_as_owner(api
         "value": "2026-01-01T12.00.00Z",
         "effect": "NoSchedule",
     }
-    for uid in ("crd-uid", "after-a-new-installation"):
+    for uid in ("policy-uid", "after-a-new-installation"):
         api.answer({"metadata": {"uid": uid}})
         assert client.create(TemporaryTaint(GPU, NOON))
         metadata = {
             "name": Text("dragoman-attach-failed-[0-9a-f]{16}"),
-            "ownerReferences": [CRD | {"uid": uid}],
+            "ownerReferences": [POLICY | {"uid": uid}],
         }
         body = RULE | {"metadata": metadata, "spec": {"deviceSelector": GPU_FIELDS, "taint": taint}}
         assert api.writes[-1] == Request("POST", RULES, body)
