@@ -73,11 +73,12 @@ upgrade=("$helm" upgrade --install dragoman manifests/chart --kube-context "$con
   --namespace dragoman-system --create-namespace --reset-then-reuse-values --wait
   --set-string "image.repository=$registry/dragoman,image.tag=$tag,image.digest=" ${more[@]+"${more[@]}"})
 # Wrong values and a cluster that is too old show before the build.
-dry_run=$("${upgrade[@]}" --dry-run=server)
+dry_run=$("${upgrade[@]}" --dry-run=server) ||
+  fail "Helm's dry run failed, so nothing was built or changed; flags for Helm go into HELM_ARGS=\"…\""
 if may_install_driver && has_autoscaler_status; then
   cat >&2 <<'WARNING'
 make install: warning: Cluster Autoscaler seems to run (ConfigMap kube-system/cluster-autoscaler-status).
-  It measures a node that runs the driver by its devices alone, so it can remove busy nodes.
+  It measures a node on which the driver finds devices by those alone, so it can remove busy nodes.
   Nothing has been changed yet, so it is safe to stop now with Ctrl-C.
   For a first installation, keep the driver off autoscaled nodes with driver.nodeSelector or
   driver.enabled=false in HELM_ARGS. Removing it later needs a restart of the autoscaler.

@@ -71,7 +71,7 @@ def remove_driver(workload):
 
 
 def test_uninstalling_leaves_nothing_that_cannot_be_deleted(cluster, team):
-    listing, uninstall, releases, delete_namespace = advice.scripts(INSTALL, "Uninstall")
+    listing, uninstall, releases, delete_namespace, _ = advice.scripts(INSTALL, "Uninstall")
     helm.install(cluster, "--wait", operator={"handlers": ON_DELETE, "replicas": 1})
     web = Deployment(team, template("web", FUSE), replicas=2)
 
@@ -94,7 +94,7 @@ def test_uninstalling_leaves_nothing_that_cannot_be_deleted(cluster, team):
 
 
 def test_uninstalling_spares_another_release_in_the_namespace(cluster, team):
-    _, uninstall, releases, _ = advice.scripts(INSTALL, "Uninstall")
+    _, uninstall, releases, *_ = advice.scripts(INSTALL, "Uninstall")
     helm.install(cluster, "--wait", operator=DISABLED)
 
     with pod_of_another_release(cluster, NAMESPACE):
@@ -107,6 +107,8 @@ def test_uninstalling_spares_another_release_in_the_namespace(cluster, team):
 def test_uninstalling_without_helm_leaves_no_pod_behind(cluster, team):
     overlay = str(installation.overlay(cluster, host=True))
     cluster.kubectl("apply", "-k", overlay)
+    _, apply_sets = advice.scripts("start/install-gitops.md", "Without Helm")
+    shell(cluster, f"echo 'sets: {{fuse: {{enabled: true}}}}' > sets.yaml\n{apply_sets}")
     web = Deployment(team, claim("web", FUSE), replicas=2)
 
     with pod_of_another_release(cluster):

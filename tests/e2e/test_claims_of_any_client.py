@@ -36,7 +36,9 @@ VALUES = {
 
 def rights(cluster):
     """What the chart installs, without its programs."""
-    rendered = helm.run(cluster, "template", "dragoman", helm.CHART, values=VALUES)
+    rendered = helm.run(
+        cluster, "template", "dragoman", helm.CHART, helm.BUILT_IN_SETS, values=VALUES
+    )
     items = filter(None, yaml.safe_load_all(rendered))
     return [item for item in items if re.search("Account|Role|Admission", item["kind"])]
 

@@ -2,20 +2,17 @@
 
 import itertools
 import json
-import os
 import re
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 import yaml
 
 from dra_testing.e2e.namespace import Namespace
+from dra_testing.e2e.released_images import released_image
 from dra_testing.objects.builders import request, template
 from dra_testing.objects.pods import CLAIM_NOT_READABLE_YET, sleeping_pod
 from dra_testing.programs.earlier_release import unpack_or_skip
-from testcluster import helm, installation, paths
+from testcluster import helm, installation
 from testcluster.driver_image import IMAGE, ensure_driver_image
 from testcluster.fixtures import running
 from testcluster.installation import NAMESPACE
@@ -28,27 +25,16 @@ RELEASE = "143b76f"
 OLD_IMAGE = f"localhost/dragoman:{RELEASE}"
 OLD_OVERLAY = REPOSITORY / "tests" / "data" / "releases" / RELEASE / "manifests" / "default.yaml"
 SETS = "sets: {zero: {nodes: [/dev/zero], alias: /dev/mine, shares: 10}, kvm: null}"
+NAMED_SETS = SETS.replace("kvm:", "fuse: {enabled: true}, kvm:")
 #: For a pod that starts between the old and the new driver. The kubelet tries again.
 NO_DRIVER = "is not registered|code = Unavailable"
 
 
-def old_image(folder):
-    """The archive that the release's own tool builds."""
-    unpack_or_skip(RELEASE, folder)
-    # A cache of its own, since the tool removes what it finds outdated.
-    cache = paths.cache() / "releases" / RELEASE
-    (cache / "images").mkdir(parents=True, exist_ok=True)
-    for base in paths.cache().glob("images/base-*.tar"):
-        if not (link := cache / "images" / base.name).exists():
-            link.hardlink_to(base)
-    variables = {"PYTHONPATH": str(folder / "tests" / "cluster"), "DRAGOMAN_CACHE": str(cache)}
-    command = [sys.executable, "-m", "testcluster.driver_image", "build"]
-    return Path(subprocess.check_output(command, env=os.environ | variables, text=True).strip())
-
-
 @pytest.fixture
 def cluster(pytestconfig, tmp_path):
-    new, old = ensure_driver_image(), old_image(tmp_path)
+    unpack_or_skip(RELEASE, tmp_path)
+    new = ensure_driver_image()
+    old = released_image(tmp_path, RELEASE, "tests/cluster:testcluster.driver_image")
     with running(pytestconfig, node=True) as made:
         made.node.import_image(old)
         made.node.ctr("images", "tag", IMAGE, OLD_IMAGE)
@@ -63,11 +49,15 @@ def test_pods_keep_their_devices(cluster):
         text = text.replace("/var/run/cdi", str(cluster.node.cdi_dir))
         cluster.kubectl("apply", "-f", "-", input=text)
         # That overlay erases the sets, so its users apply them afterwards.
+        apply_sets(SETS)
+
+    def apply_sets(text):
         metadata = {"name": "dragoman-device-sets", "namespace": NAMESPACE}
         body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}
-        cluster.kubectl("apply", "-f", "-", input=json.dumps({**body, "data": {"sets.yaml": SETS}}))
+        cluster.kubectl("apply", "-f", "-", input=json.dumps({**body, "data": {"sets.yaml": text}}))
 
     def apply_new():
+        apply_sets(NAMED_SETS)
         cluster.kubectl("apply", "-k", str(installation.overlay(cluster, host=True)))
 
     def take_over():

@@ -31,7 +31,8 @@ pytestmark = [pytest.mark.node, pytest.mark.timeout(3600)]
 
 LONG = 180.0
 GPU, CPU, HOST = "gpu.example.com", "cpu.example.com", "host.dragoman.internal"
-SETS = f"sets: {{stick: {{nodes: [/dev/loop{LOOP}], unplugged: {{evictAfter: 1s}}}}}}"
+STICK = f"{{nodes: [/dev/loop{LOOP}], unplugged: {{evictAfter: 1s}}}}"
+SETS = f"sets: {{fuse: {{enabled: true}}, stick: {STICK}}}"
 NODE_RESOURCES = "DRANodeAllocatableResources"
 
 

@@ -205,7 +205,8 @@ def classes(view: View) -> Iterator[Finding]:
                 text = f"selects none of {counted(len(devices), 'device')}"
                 advice = ""
                 if host_sets.absent_set(device_class, view.cluster.devices):
-                    advice = f"if a node should have such a device, {host_sets.ADVICE}"
+                    checks = host_sets.advice(device_class, view.cluster.devices)
+                    advice = f"if a node should have such a device, {checks}"
                 yield Finding(Code.CLASS_EMPTY, subject, text, advice)
 
 

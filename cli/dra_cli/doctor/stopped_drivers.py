@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from functools import cache, partial
 from typing import Final
 
-from dra_cli.doctor import waiting_pods
+from dra_cli.doctor import components, waiting_pods
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
 from dra_core.allocation.placement.extended_resources import backed_resources
@@ -102,6 +102,7 @@ def awaited(view: View) -> Iterator[Finding]:
     # A driver without slices may still run: some unpublish the devices that are in use. One whose
     # Events report rejected devices runs too, and has its own finding.
     running = in_use | rejections.by_driver(view.cluster).keys()
+    running.update(driver for driver, _ in components.ready_host_drivers(view))
     for driver in sorted(waiting.keys() - running):
         pods = listed(sorted(waiting[driver]))
         text = f"pods wait for its devices, and it has no ResourceSlice on any node: {pods}"

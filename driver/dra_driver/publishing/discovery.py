@@ -25,6 +25,7 @@ from dra_driver.process.event_recorder import EventRecorder
 from dra_driver.process.running_calls import RunningCalls
 from dra_driver.publishing.rate_limits import BACKOFF
 from dra_driver.publishing.rules import deep_copy
+from dra_driver.publishing.rules.optional_pool import OptionalPool
 from dra_driver.publishing.rules.pool_validator import PoolValidator, ValidatedPool
 
 _log = structlog.get_logger(__name__)
@@ -264,6 +265,7 @@ class DesiredPools:
             self.all_invalid_reason = self.last_error or all_rejected(reasons)
         self._validator.keep_only(self.pools)
         self._report_problems(self.pools.values(), errors)
+        self.pools = {name: pool for name, pool in self.pools.items() if _needs_slices(pool)}
 
     def _report_problems(self, pools: Iterable[ValidatedPool], errors: Mapping[str, str]) -> None:
         """Log and send Events for the problems that the driver reports, and for invalid pools."""
@@ -290,6 +292,12 @@ class DesiredPools:
             return str(error)
         except Exception as error:  # noqa: BLE001 - a vendor's pool must not end publishing
             return _invalid_pool_message(pool, error)
+
+
+def _needs_slices(validated: ValidatedPool) -> bool:
+    if validated.pool.devices or validated.rejected:
+        return True
+    return not isinstance(validated.pool, OptionalPool)
 
 
 def _rules_for(server_minor: int) -> int:

@@ -1,8 +1,9 @@
 {{- if .Values.driver.enabled }}
+{{- include "dragoman.checkChoice" . }}
 {{- $driver := include "dragoman.driverName" . }}
 {{- if eq .Values.driver.profile "host" }}
 {{- $sets := include "dragoman.sets" . | fromYaml }}
-{{- /* Only if the values have sets: applying the defaults must not erase sets that were added by hand. */}}
+{{- /* Only if the values have sets: a standalone manifest must not erase sets that were applied by hand. */}}
 {{- with $sets.file }}
 ---
 apiVersion: v1

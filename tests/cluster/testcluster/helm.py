@@ -6,6 +6,7 @@ import json
 import os
 import subprocess
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 from . import build
@@ -17,6 +18,8 @@ from .progress import Progress
 from .repository import MANIFESTS
 
 CHART = str(MANIFESTS / "chart")
+#: The flag that chooses the profile host with all built-in sets. Later values take precedence.
+BUILT_IN_SETS = f"--values={Path(__file__).with_name('built-in-sets.yaml')}"
 
 
 def program() -> str:
@@ -53,6 +56,6 @@ def install(cluster: Cluster, *flags: str, release: str = "dragoman", **values: 
             "driver.kubeletRoot": str(node.kubelet_root),
             "driver.cdiDir": str(node.cdi_dir),
         }
-    command = ("upgrade", "--install", "--create-namespace", release, CHART)
+    command = ("upgrade", "--install", "--create-namespace", release, CHART, BUILT_IN_SETS)
     sets = (f"--set={key}={value}" for key, value in settings.items())
     return run(cluster, *command, *sets, *flags, values=values)

@@ -37,7 +37,9 @@ class Cluster:
         api.call(
             "POST", "/api/v1/namespaces/default/serviceaccounts", {"metadata": {"name": "default"}}
         )
-        for item in yaml.safe_load_all(self.dra("host", "classes", connected=False)[1]):
+        sets = file.with_name("built-in-sets.yaml")
+        sets.write_text("sets: {fuse: {enabled: true}, kvm: {enabled: true}}")
+        for item in yaml.safe_load_all(self.dra("host", "classes", "-f", sets, connected=False)[1]):
             api.ok("POST", f"{GROUP}/deviceclasses", item)
 
     def dra(self, *arguments, connected=True):
@@ -98,9 +100,8 @@ def test_copies_are_one_row_and_an_unplugged_one_is_reported(cluster, short_path
     sets = short_path / "sets.yaml"
 
     def configure(path):
-        others = dict.fromkeys(("fuse", "tun", "kvm", "render"))
         new = sets.with_suffix(".new")
-        new.write_text(json.dumps({"sets": others | {"zero": {"nodes": [path], "shares": 3}}}))
+        new.write_text(json.dumps({"sets": {"zero": {"nodes": [path], "shares": 3}}}))
         new.replace(sets)
 
     def rows():

@@ -47,22 +47,23 @@ def test_it_lists_devices_of_cdi_specs(tmp_path: Path) -> None:
     assert errors.startswith(f"dra: CDI spec {specs / 'damaged.json'}: not valid: it needs 'kind'")
 
 
-def test_the_manifests_have_the_classes_of_the_default_sets() -> None:
-    shipped = (REPOSITORY / "manifests/components/host/deviceclasses.yaml").read_text()
-    status, output, _ = dra("host", "classes")
-    assert status == 0
-    assert [*yaml.safe_load_all(shipped)] == [*yaml.safe_load_all(output)]
+def test_classes_need_a_file() -> None:
+    status, output, errors = dra("host", "classes")
+    assert status == 2
+    assert not output
+    assert "--filename" in errors
 
 
-def test_classes_for_another_domain_do_not_replace_those_of_the_manifests(tmp_path: Path) -> None:
-    file = tmp_path / "config.yaml"
-    file.write_text("domain: squat.ai")
-    for options in (["--domain", "squat.ai"], ["-f", str(file)]):
+def test_classes_for_another_domain_do_not_replace_the_usual_ones(tmp_path: Path) -> None:
+    file, with_domain = tmp_path / "sets.yaml", tmp_path / "config.yaml"
+    file.write_text("sets: {fuse: {enabled: true}}")
+    with_domain.write_text("{domain: squat.ai, sets: {fuse: {enabled: true}}}")
+    for options in (["-f", str(file), "--domain", "squat.ai"], ["-f", str(with_domain)]):
         _, output, _ = dra("host", "classes", *options)
         found = {c["metadata"]["name"]: c["spec"] for c in yaml.safe_load_all(output)}
         assert found["host-fuse"]["extendedResourceName"] == "devic.es/fuse"
         assert found["host-fuse.squat.ai"]["extendedResourceName"] == "squat.ai/fuse"
-    status, output, errors = dra("host", "classes", "--domain", "squat.ai/")
+    status, output, errors = dra("host", "classes", "-f", str(file), "--domain", "squat.ai/")
     assert (status, output) == (2, "")
     assert "domain 'squat.ai/'" in errors
 

@@ -28,7 +28,15 @@ PATCH_RULES = {
 
 
 def deployment(*flags, **operator):
-    text = helm.run(None, "template", "dragoman", helm.CHART, *flags, values={"operator": operator})
+    text = helm.run(
+        None,
+        "template",
+        "dragoman",
+        helm.CHART,
+        helm.BUILT_IN_SETS,
+        *flags,
+        values={"operator": operator},
+    )
     (found,) = (item for item in yaml.safe_load_all(text) if item and item["kind"] == "Deployment")
     return found["spec"]
 

@@ -14,7 +14,9 @@ SHARED = "example.com/dragoman@sha256:" + "0" * 64
 def images(*flags):
     repository, _, digest = SHARED.partition("@")
     values = {"image": {"repository": repository, "digest": digest}}
-    text = helm.run(None, "template", "dragoman", helm.CHART, *flags, values=values)
+    text = helm.run(
+        None, "template", "dragoman", helm.CHART, helm.BUILT_IN_SETS, *flags, values=values
+    )
     return {
         item["kind"]: item["spec"]["template"]["spec"]["containers"][0]["image"]
         for item in yaml.safe_load_all(text)

@@ -23,7 +23,7 @@ def render(tmp_path):
     def workloads(version, values):
         file = chart / "Chart.yaml"
         file.write_text(yaml.safe_dump(yaml.safe_load(file.read_text()) | {"version": version}))
-        text = helm.run(None, "template", "dragoman", str(chart), values=values)
+        text = helm.run(None, "template", "dragoman", str(chart), helm.BUILT_IN_SETS, values=values)
         found = {item["kind"]: item for item in yaml.load_all(text, yaml.CSafeLoader) if item}
         return found["DaemonSet"], found["Deployment"]
 

@@ -51,8 +51,9 @@ def released(tmp_path_factory):
     return folder
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster(pytestconfig):
+    """Each test has its own, because the API server can take minutes to remove a CRD."""
     with running(pytestconfig, controllers="*,-node-lifecycle-controller") as made:
         metadata = {"name": "node-a", "labels": {"kubernetes.io/os": "linux"}}
         status = {"capacity": {"cpu": "1", "memory": "8Gi", "pods": "20"}}
@@ -135,7 +136,12 @@ def check_objects(cluster):
 
 def upgrade(cluster, tag, *flags, chart=helm.CHART, **values):
     command = ("upgrade", "--install", "--create-namespace", "dragoman", str(chart), *flags)
-    helm.run(cluster, *command, values={"image": {"repository": "image", "tag": tag}, **values})
+    helm.run(
+        cluster,
+        *command,
+        helm.BUILT_IN_SETS,
+        values={"image": {"repository": "image", "tag": tag}, **values},
+    )
 
 
 def apply_overlays(cluster, manifests, folder, *overlays, tag, components=()):
@@ -152,16 +158,6 @@ def documented(page, pattern):
     """The words that the group of ``pattern`` matches in a page."""
     (found,) = re.findall(pattern, (REPOSITORY / page).read_text())
     return found.split()
-
-
-@pytest.fixture(autouse=True)
-def _uninstalled(cluster):
-    yield
-    helm.run(cluster, "uninstall", "dragoman", "--ignore-not-found")
-    cluster.kubectl("delete", "daemonsets,deployments", "--all", "--all-namespaces")
-    cluster.kubectl("delete", "pod", "user", "--ignore-not-found", "--wait=false")
-    cluster.kubectl("delete", *CRDS, HISTORY, "--ignore-not-found")
-    wait_for("no pod is left", lambda: not roll_out(cluster))
 
 
 def test_an_upgrade_of_the_chart_needs_no_room_unless_surge_is_set(cluster, released):
@@ -209,21 +205,24 @@ def test_no_changed_value_deletes_what_users_wrote(cluster, released):
     helm.run(cluster, "rollback", "dragoman", "1")
     check_objects(cluster)
 
-    upgrade(cluster, "new", operator=REPAIR, crds={"keep": True})
+    upgrade(cluster, "new", operator=REPAIR)
     helm.run(cluster, "uninstall", "dragoman")
     check_objects(cluster)
     upgrade(cluster, "new", operator=REPAIR)
-    upgrade(cluster, "new")
+    upgrade(cluster, "new", crds={"keep": False})
     helm.run(cluster, "uninstall", "dragoman")
     assert remaining(cluster) == ["Namespace"]
 
 
 def test_overlays_are_upgraded_and_moved_to_helm_and_upgraded(cluster, released, tmp_path):
-    overlays = ("default", "operator", "cluster-publisher")
+    others = ("operator", "cluster-publisher")
     components = ["operator-repair"]
-    apply_overlays(cluster, released, tmp_path, *overlays, tag="old", components=components)
+    apply_overlays(
+        cluster, released, tmp_path, "default", *others, tag="old", components=components
+    )
     write_objects(cluster)
     fill_node(cluster)
+    overlays = ("host-devices", *others)
     apply_overlays(cluster, MANIFESTS, tmp_path, *overlays, tag="new", components=components)
     assert roll_out(cluster) == {"image:new", "user"}
 

@@ -92,7 +92,7 @@ def test_nodes_of_two_architectures_get_one_image_for_both(install, tool, pushed
         ([REGISTRY, "HELM=no-helm"], {}, "no-helm not found in PATH"),
         ([REGISTRY], {"failing": "current-context"}, "no current context"),
         ([REGISTRY], {"failing": "get nodes"}, "cannot list the nodes of context current"),
-        ([REGISTRY], {"failing": "--dry-run"}, "Error 1"),
+        ([REGISTRY], {"failing": "--dry-run"}, "flags for Helm go into HELM_ARGS"),
         ([REGISTRY], {"nodes": []}, "has no Linux node"),
     ],
 )

@@ -54,8 +54,8 @@ class Result:
         base = re.sub("[^a-z0-9]+", "-", wanted.lower())[: sets.NAME_MAX - 4].strip("-") or "device"
         name = base if resource else wanted
         number = 2
-        # The names of default sets are not reused, so that their pods keep their resources.
-        taken = {*self.sets, *(d["name"] for d in self.devices), *sets.DEFAULT_NAMES}
+        # The names of built-in sets are not reused, so that their pods keep their resources.
+        taken = {*self.sets, *(d["name"] for d in self.devices), *sets.BUILT_IN_NAMES}
         while resource and name in taken:
             name = f"{base}-{number}"
             number += 1

@@ -342,10 +342,11 @@ def _no_devices(option: Option, trials: Trials) -> str:
     drivers: dict[str, list[PublishedDevice]] = {}
     for pool in trials.context.devices.pools():
         drivers.setdefault(pool.id[0], []).extend(pool.devices)
+    if device_set := host_sets.absent_set(option.device_class, trials.context.devices):
+        advice = host_sets.advice(option.device_class, trials.context.devices)
+        return f"no node has a device of the set {device_set}; {advice}"
     if not drivers:
         return "there are no ResourceSlices; is a DRA driver running on the nodes?"
-    if device_set := host_sets.absent_set(option.device_class, trials.context.devices):
-        return f"no node has a device of the set {device_set}; {host_sets.ADVICE}"
     compared = [device for devices in drivers.values() for device in devices[:_DEVICES_COMPARED]]
     named = [driver for driver in drivers if names_driver(option, driver)]
     if not compared or (named and not any(map(drivers.get, named))):

@@ -39,7 +39,7 @@ def sets(devices: object) -> list[tuple[str, object]]:
         try:
             device = yaml_text.load(item) if isinstance(item, str) else item  # a value of --device
         except api.InvalidValue as error:
-            # Reject the whole file: the entry may be meant to replace a default set.
+            # Reject the whole file: the entry may be meant to replace a built-in set.
             raise api.InvalidValue(f"devices[{number}]: {error}") from error
         configured_name = device.get("name") if isinstance(device, dict) else None
         name = str(configured_name or f"devices[{number}]").strip()

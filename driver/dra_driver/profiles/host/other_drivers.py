@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from dra_driver import api
+from dra_driver.profiles.host import sets
 from dra_driver.profiles.host.host_device import HostDevice
 
 
@@ -31,12 +32,16 @@ class OtherDrivers:
             ]
             if other_ids:
                 withheld_by_set[device.device_set.name][device.name] = min(other_ids)
+        built_in = {device.device_set.name for device in yielding if device.device_set.is_built_in}
         problems = {}
         for set_name, duplicates in withheld_by_set.items():
             example = min(duplicates)
+            setting = "yieldToOtherDrivers: false"
+            if set_name in built_in:  # that key alone would be an incomplete definition
+                setting = sets.without_yielding(set_name)
             problems[f"hardware of set {set_name}"] = (
                 f"withheld, because another DRA driver has them: {len(duplicates)} of its devices, "
                 f"e.g. {example} as {duplicates[example]}; remove that driver or the set from this "
-                "node, or set yieldToOtherDrivers: false to let two pods get them"
+                f"node, or set {setting} to let two pods get them"
             )
         return {name for duplicates in withheld_by_set.values() for name in duplicates}, problems

@@ -88,7 +88,8 @@ def gpu_of_two_drivers(sandbox, tree):
     """The pod "video" has a vendor's GPU through the set ``render``, and "healthy" has FUSE."""
     tree.gpu(0, "1002", "amdgpu")
     tree.virtual("fuse")
-    configure(tree)
+    render = {"nodes": ["/dev/dri/renderD*"], "shares": 8, "yieldToOtherDrivers": False}
+    configure(tree, fuse={"enabled": True}, render=render)
     run_driver(sandbox, tree)
     texts = {"uuid": "GPU-5e1f9a0c", "resource.kubernetes.io/pciBusID": "0000:00:01.0"}
     attributes = {name: {"string": text} for name, text in texts.items()}
@@ -120,7 +121,7 @@ def test_the_command_in_the_warning_of_a_drain_empties_the_card(sandbox):
 
 @pytest.mark.usefixtures("gpu_of_two_drivers")
 def test_without_the_set_render_no_new_pod_gets_the_card(sandbox, tree):
-    configure(tree, render={"enabled": False})
+    configure(tree, fuse={"enabled": True}, render={"enabled": False})
     sandbox.restart_driver(NODE)
     wait_for("it is tainted", lambda: "/removed" in str(sandbox.objects("ResourceSlice")))
     assert running(sandbox) == {"video", "healthy"}, "the workload has to be stopped, too"

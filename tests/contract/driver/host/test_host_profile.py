@@ -24,7 +24,6 @@ from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY, TEST_DATA
 
 NODE = "node-1"
-WITHOUT_DEFAULTS = dict.fromkeys(("fuse", "tun", "kvm", "render"))
 SLICES = "/apis/resource.k8s.io/v1/resourceslices"
 PODS = "/api/v1/namespaces/default/pods"
 CLAIMS = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
@@ -67,10 +66,13 @@ class Machine:
     def run(self, name: str, *arguments: str) -> None:
         self.programs.append(self._sandbox.run(name, *arguments))
 
+    def driver_log(self) -> str:
+        return self._sandbox.log(f"host-driver-{NODE}")
+
     def configure(self, **sets: Any) -> None:
         """Replaces the file, as a kubelet does with a ConfigMap: the driver then looks again."""
         new = self._sets.with_suffix(".new")
-        new.write_text(json.dumps({"sets": WITHOUT_DEFAULTS | sets}))
+        new.write_text(json.dumps({"sets": sets}))
         new.replace(self._sets)
 
     def apply_classes(self) -> None:
@@ -140,7 +142,7 @@ def machine(short_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machi
 
 
 def test_a_new_set_is_published_and_shared_by_old_pods(machine: Machine) -> None:
-    wait_for("the driver publishes", lambda: machine.api.ok("GET", SLICES)["items"], 30.0)
+    wait_for("the driver has no set", lambda: "slices synchronized" in machine.driver_log(), 30.0)
     machine.configure(zero={"nodes": ["/dev/zero"], "shares": 2}, wrong={"nodes": "/dev/zero"})
     wait_for("the set is published", lambda: list(machine.devices()) == ["zero"], 30.0)
     events = "/apis/events.k8s.io/v1/events"

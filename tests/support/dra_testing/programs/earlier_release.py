@@ -26,6 +26,7 @@ RELEASES = {
     "0.9.0": "9d7f3af3",
     "0.10.0": "97f4f445",
     "0.11.0": "b5ce384c",
+    "0.12.0": "415275e2",
 }
 FIRST = RELEASES["1037c30"]
 #: The commit to compare with: `make bench AGAINST=…`.

@@ -139,7 +139,7 @@ SMARTER = """
 def test_smarter_device_manager_has_a_resource_for_each_file(host, convert):
     status, remarks, found = convert(SMARTER)
     assert status == 0
-    assert found["smarter-devices/fuse"] == found["devic.es/fuse"] == [["/dev/fuse"]]
+    assert found["smarter-devices/fuse"] == [["/dev/fuse"]]
     assert (found["smarter-devices/net_tun"], found["devic.es/tun"]) == ([["/dev/net/tun"]], [])
     assert found["smarter-devices/ttyUSB0"] == [["/dev/ttyUSB0"]]
     assert len(found["smarter-devices/snd"][0]) == 2

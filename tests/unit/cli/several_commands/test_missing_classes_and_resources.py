@@ -263,7 +263,6 @@ UNPLUGGED = {
     "a renamed driver": [host_slice("fuse", driver="h.io"), set_class("stick", "h.io")],
 }
 NOT_UNPLUGGED = {
-    "the driver does not run": [CARDS, set_class("stick")],
     "another condition is false": [
         host_slice("stick"),
         set_class("stick", condition=f" && device.attributes['{HOST}'].serial == '2'"),
@@ -291,6 +290,11 @@ def test_doctors_note_on_an_empty_set_points_to_the_hardware(doctor, case):
     note = doctor(node(), *UNPLUGGED[case])["class-empty"]
     assert note["severity"] == "info"
     assert "dra host list" in note["fix"]
+
+
+def test_without_a_slice_of_its_driver_a_set_also_points_to_the_driver(explain):
+    text = explain(node(), CARDS, set_class("stick"), *with_claim("host-stick"))
+    assert "no node has a device of the set stick; make sure that the driver runs" in text
 
 
 @pytest.mark.parametrize("case", NOT_UNPLUGGED)

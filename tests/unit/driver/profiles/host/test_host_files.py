@@ -49,13 +49,12 @@ def test_sets_have_the_limits_of_other_inputs(node, tmp_path, content, message):
 
 
 @pytest.mark.parametrize("text", ["", "# later\n", "sets:\n", "sets: {}"])
-def test_an_empty_file_gets_a_notice(node, tmp_path, text):
+def test_an_empty_file_gets_a_notice(tmp_path, text):
     (tmp_path / "sets.yaml").write_text(text)
-    node.see()
     result = dra("host", "classes", "-f", tmp_path / "sets.yaml")
     assert result.status == 0
-    for said in (result.err, str(node.pool.problems)):
-        assert ("the default sets apply" in said) == (text != "sets: {}")
+    assert not result.out.strip()
+    assert "names no device set" in result.err
 
 
 @pytest.mark.parametrize("pattern", ["host-devices.json", "host-claims/*.json"])

@@ -22,6 +22,7 @@ from dra_testing.host.host_driver import DRIVER, NODE, Host
 from dra_testing.host.host_tree import HostTree
 
 MISC = "/devices/virtual/misc"
+FUSE_AND_KVM = "fuse: {enabled: true}, kvm: {enabled: true}"
 
 
 @pytest.fixture
@@ -30,10 +31,14 @@ def host(tmp_path: Path) -> Host:
     tree.node(f"{MISC}/fuse", "fuse", 10, 229)
     tree.node(f"{MISC}/kvm", "kvm", 10, 232)
     tree.node("/devices/virtual/block/sda", "sda", 8, 0, "block")
-    return Host(tree, tmp_path / "sets.yaml")
+    config = tmp_path / "sets.yaml"
+    config.write_text(
+        f"sets: {{{FUSE_AND_KVM}, tun: {{enabled: true}}, render: {{enabled: true}}}}"
+    )
+    return Host(tree, config)
 
 
-def test_default_sets_offer_what_the_host_has_and_no_disks(host: Host) -> None:
+def test_built_in_sets_offer_what_the_host_has_and_no_disks(host: Host) -> None:
     assert host.names() == ["fuse", "kvm"]
     fuse, kvm = map(wire.device_to_json, host.pool().devices)
     unknown = ("vendor", "product", "serial", "port", "model", "driver")
@@ -63,7 +68,7 @@ def test_without_shared_devices_a_cluster_gets_copies(host: Host) -> None:
 
 
 def test_a_new_configuration_applies_without_a_restart(host: Host) -> None:
-    host.config.write_text("sets: {fuse: , disk: {nodes: [/dev/sda], shares: 2}}")
+    host.config.write_text("sets: {kvm: {enabled: true}, disk: {nodes: [/dev/sda], shares: 2}}")
     assert host.names() == ["kvm", "disk"]
     host.config.write_text("sets: {fuse")
     (pool,) = host.profile.pools()
@@ -95,7 +100,7 @@ def test_a_new_configuration_applies_without_a_restart(host: Host) -> None:
     ],
 )
 def test_an_error_names_set_key_value_and_fix(host: Host, value: str, problem: str) -> None:
-    host.config.write_text(f"sets: {{wrong: {value}, disk: {{nodes: [/dev/sda]}}}}")
+    host.config.write_text(f"sets: {{{FUSE_AND_KVM}, wrong: {value}, disk: {{nodes: [/dev/sda]}}}}")
     pool = host.pool()
     assert pool.problems["set wrong"].startswith(problem)
     assert [device.name for device in pool.devices] == ["fuse", "kvm", "disk"]
@@ -110,7 +115,7 @@ def test_numbers_with_leading_zeros_are_read_as_written() -> None:
 def test_a_device_of_two_sets_is_reported_unless_both_share_it(host: Host) -> None:
     host.config.write_text(
         "sets: {disks: {nodes: [/dev/sd*]}, root: {nodes: [/dev/sda], shares: 2},"
-        " mounts: {nodes: [/dev/fuse], shares: 2}}"
+        f" mounts: {{nodes: [/dev/fuse], shares: 2}}, {FUSE_AND_KVM}}}"
     )
     assert host.pool().problems == {
         "set disks": "/dev/sda is also in set root, so disks-sda is withheld; "
@@ -120,7 +125,7 @@ def test_a_device_of_two_sets_is_reported_unless_both_share_it(host: Host) -> No
 
 
 def test_an_exclusive_device_that_a_device_plugin_offers_is_withheld(host: Host) -> None:
-    host.config.write_text("sets: {disk: {nodes: [/dev/sda]}}")
+    host.config.write_text(f"sets: {{{FUSE_AND_KVM}, disk: {{nodes: [/dev/sda]}}}}")
     host.capacity = {"squat.ai/disk": "1", "devic.es/fuse": "10"}
     pool = host.pool()
     assert [device.name for device in pool.devices] == ["fuse", "kvm"]
@@ -131,9 +136,9 @@ def test_an_exclusive_device_that_a_device_plugin_offers_is_withheld(host: Host)
 
 
 def test_pods_stay_on_a_device_that_only_the_configuration_has_removed(host: Host) -> None:
-    host.config.write_text("sets: {disk: {nodes: [/dev/sda]}}")
+    host.config.write_text(f"sets: {{{FUSE_AND_KVM}, disk: {{nodes: [/dev/sda]}}}}")
     assert "disk" in host.names()
-    host.config.write_text("sets: {disk: {nodes: [/dev/sdb]}}")
+    host.config.write_text(f"sets: {{{FUSE_AND_KVM}, disk: {{nodes: [/dev/sdb]}}}}")
     assert host.pool().evict_after(_device("disk", "disk")) is None
     host.tree.unplug("kvm")
     assert host.pool().evict_after(_device("kvm", "kvm")) == 30.0
@@ -221,7 +226,7 @@ def gpus(host: Host) -> Host:
         host.tree.device(gpu, {"vendor": "0x10de", "device": "0x2204", "numa_node": "0"})
         host.tree.node(f"{gpu}/drm/r{number}", f"dri/renderD12{number + 8}", 226, 128 + number)
         host.tree.node(f"/devices/virtual/nvidia{number}", f"nvidia{number}", 195, number)
-    host.config.write_text('sets: {fuse: , kvm: , gpu: {cdi: "nvidia.com/gpu=*"}}')
+    host.config.write_text('sets: {render: {enabled: true}, gpu: {cdi: "nvidia.com/gpu=*"}}')
     host.cdi.mkdir()
     return host
 
@@ -258,9 +263,7 @@ def test_gpus_without_a_uuid_are_named_by_their_place(
     gpus: Host, wanted: str, names: list[str], cdi: str
 ) -> None:
     """All GPUs together are a device only for a set that says so."""
-    gpus.config.write_text(
-        f'sets: {{fuse: , kvm: , render: , gpu: {{cdi: "nvidia.com/gpu={wanted}"}}}}'
-    )
+    gpus.config.write_text(f'sets: {{gpu: {{cdi: "nvidia.com/gpu={wanted}"}}}}')
     (gpus.cdi / "nvidia.json").write_text(json.dumps(gpu_spec(["0"], ["1"])))
     assert gpus.names() == names
     assert gpus.prepared(names[0]).cdi_devices == (f"nvidia.com/gpu={cdi}",)

@@ -39,7 +39,10 @@ def paths(*edits):
         ("sets: {z: {nodes: [/dev/]}}", "must be a path below /dev/"),
         ("sets: {z: }", "turns off one of fuse"),
         ("sets: {z: {nodes: [/dev/ttyUSB0], resourceName: stick}}", "must be an extended resource"),
-        ("sets: {z: {nodes: [/dev/ttyUSB0], resourceName: devic.es/tun}}", "that of set tun"),
+        (
+            "sets: {tun: {enabled: true}, z: {nodes: [/dev/ttyUSB0], resourceName: devic.es/tun}}",
+            "that of set tun",
+        ),
     ],
 )
 def test_a_mistake_offers_nothing_and_is_named(host, text, problem):
@@ -71,7 +74,7 @@ def test_nothing_is_offered_until_the_file_can_be_read(host, text, problem):
     assert re.search(f"{problem}.*no set is in use", pool.problems["device sets"])
     with pytest.raises(PreparationFailed, match="cannot be read"):
         host.prepared("kvm")
-    host.configure("sets: {kvm: }")
+    host.configure("sets: {fuse: {enabled: true}, kvm: }")
     assert host.names() == ["fuse"]
 
 
@@ -118,10 +121,12 @@ def test_a_set_that_finds_nothing_says_so(tmp_path):
 # --- overlaps ---
 
 
-def test_a_default_set_gives_way_for_any_node_of_a_device(host):
+def test_a_built_in_set_gives_way_for_any_node_of_a_device(host):
     host.tree.virtual("dri/card0", "dri/renderD128")
+    render = "sets: {render: {enabled: true}}\n"
+    host.configure(render)
     assert host.names() == ["render-renderd128"]
-    host.configure("devices: [{name: dri, groups: [{paths: [{path: /dev/dri}]}]}]")
+    host.configure(render + "devices: [{name: dri, groups: [{paths: [{path: /dev/dri}]}]}]")
     pool = host.pool()
     assert host.names() == ["dri"]
     assert "/dev/dri/renderD128 is also in set dri" in pool.problems["set render"]
@@ -285,7 +290,8 @@ def test_the_recipes_are_valid():
 @pytest.fixture
 def moving(host):
     host.tree.virtual("ttyACM0", "fuse")
-    host.configure("sets: {z: {nodes: [/dev/ttyACM0], resourceName: smarter-devices/ttyACM0}}")
+    stick = "{nodes: [/dev/ttyACM0], resourceName: smarter-devices/ttyACM0}"
+    host.configure(f"sets: {{fuse: {{enabled: true}}, z: {stick}}}")
     host.capacity = {"smarter-devices/ttyACM0": "0", "devic.es/fuse": "0"}
     return host
 

@@ -1,8 +1,8 @@
 # Turns the driver into profile host: device nodes of the host instead of simulated GPUs. Install
-# overlays/default, or add this component to your own overlay, before components/paths.
+# overlays/host-devices, or add this component to your own overlay, before components/paths.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
-resources: [deviceclasses.yaml, device-sets.yaml]
+resources: [device-sets.yaml]
 patches:
   - patch: |-
       $patch: delete
