@@ -171,7 +171,7 @@ def test_a_scheduler_that_keeps_refilling_the_card_is_named_and_a_cordon_helps(w
     cluster.run_until_outcomes("Returned")
 
 
-def test_the_retry_of_a_refilled_card_waits_for_the_uncordon():
+def cordoned_after_a_timeout():
     cluster = until_closed(fail(beside_batch(waitTimeout="1m")))
     cluster.run(2)
     refill = cluster.bind(cluster.cards[0])
@@ -180,9 +180,22 @@ def test_the_retry_of_a_refilled_card_waits_for_the_uncordon():
     cluster.cordoned.add("node")
     del cluster.pods_on[refill]
     cluster.wait(HOUR)
+    return cluster
+
+
+def test_the_retry_of_a_refilled_card_waits_for_the_uncordon():
+    cluster = cordoned_after_a_timeout()
     assert cluster.resets == []
     cluster.cordoned.clear()
     assert until_reset(cluster).is_closed()
+
+
+def test_a_repair_by_hand_needs_no_uncordon():
+    cluster = cordoned_after_a_timeout()
+    assert f"run: dra repair start {cluster.cards[0].uuid}" in message(cluster)
+    cluster.request(cluster.cards[0])
+    cluster.until(lambda: not cluster.drains)
+    assert cluster.resets == [cluster.cards[0]]
 
 
 PASSING = {
