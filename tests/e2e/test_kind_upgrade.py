@@ -136,7 +136,7 @@ def test_pods_keep_their_devices_and_get_their_conditions(tmp_path):
             users.check_undisturbed()
             assert drain_rules(cluster) == rules
             if name == "up":
-                cluster.run("dra", "undrain", f"{pool}/gpu-6", context)
+                cluster.run("dra", "undrain", f"{pool}/gpu-6", "--name=fans", context)
                 del rules["gpu-6"]
                 assert drain_rules(cluster) == rules
         cluster.run("dra", "undrain", "--name=fans", context)

@@ -117,7 +117,7 @@ def serve_another_tenant(cluster, name):
     wait_for("the eviction", lambda: len(other.get("pods")["items"]) == 1, LONG)
 
     flags = f"--kubeconfig={cluster.kubeconfig}", f"--timeout={LONG}s"
-    drained = dra("drain", devices["drained"], *flags)
+    drained = dra("drain", devices["drained"], "--yes", *flags)
     assert drained.status == 0, drained
     assert other.get("pods")["items"] == []
 

@@ -201,7 +201,7 @@ def tools(scenario):
 def drain(scenario):
     target = f"{scenario.node.name}/{scenario.pods.allocated('gpu')[0]}"
     if scenario.minor >= 37:
-        assert "Done: 1 device drained" in scenario.dra("drain", target)
+        assert "Done: 1 device drained" in scenario.dra("drain", target, "--yes")
         scenario.wait_gone("gpu")
         scenario.dra("undrain", target)
     else:

@@ -33,7 +33,7 @@ class Target:
 
     card: Card
     device: DeviceId
-    #: The named device, and those that the policy drains together with it.
+    #: The named device, those that the policy drains together with it, and their twins.
     devices: frozenset[DeviceId]
     policy: Policy
     spec: Spec
@@ -49,7 +49,10 @@ def find(  # noqa: PLR0917 - one parameter for each command-line argument
 ) -> Target:
     """Returns the card and policy that the arguments name. Raises InvalidValue or ApiError."""
     lookup = NamedDevices(snapshot, node, driver, noun="published card")
-    named = lookup.selected(lookup.selectors([name]))
+    selectors = lookup.selectors([name])
+    # An address also names the card's twins, which are drained with it and need no repair.
+    twins = lookup.twins(selectors)
+    named = lookup.selected([item for item in selectors if item.is_card or not _is_in(item, twins)])
     cards = lookup.cards(named)
     if not named & cards.keys():
         raise InvalidValue(f"{name} is not published, so no pod can test it; see its driver's log")
@@ -62,7 +65,13 @@ def find(  # noqa: PLR0917 - one parameter for each command-line argument
     if policy.spec is None:
         raise InvalidValue(f"DeviceRepairPolicy {policy.name} has a mistake: {policy.mistake}")
     devices = policy.spec.groups({item.id: policy.spec.links(item) for item in pool}, cards)[device]
-    return Target(card, device, devices, policy, policy.spec)
+    whole_cards = {cards[item] for item in devices if cards[item].devices <= devices}
+    twins = lookup.twins(list(filter(None, map(Selector.of_card, whole_cards))))
+    return Target(card, device, devices | twins, policy, policy.spec)
+
+
+def _is_in(item: Selector, devices: set[DeviceId]) -> bool:
+    return any(map(item.has_names_of, devices))
 
 
 def _policy(client: ApiClient, name: str, card: Card, devices: Sequence[PublishedDevice]) -> Policy:

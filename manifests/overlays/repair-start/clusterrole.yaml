@@ -14,7 +14,11 @@ rules:
   - apiGroups: [resource.k8s.io]
     resources: [deviceclasses, devicetaintrules, resourceclaims, resourceslices]
     verbs: [list]
-  # To name the pods that the repair stops. Without this the command says that it cannot tell.
+  # To name the pods that the repair stops. Without this, a card in use needs --yes.
   - apiGroups: [""]
     resources: [pods]
     verbs: [list]
+  # To tell whether an eviction would fail a Job.
+  - apiGroups: [batch]
+    resources: [jobs]
+    verbs: [get]

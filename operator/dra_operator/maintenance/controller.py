@@ -105,6 +105,14 @@ def _interests(maintenance: CustomObject) -> Iterator[_Topic]:
             yield _UNKNOWN_NODE
         else:
             yield "pool", selector.pool
+        if selector.is_card and selector.pool:  # its twins can be in any pool of its node
+            yield "node", selector.node or selector.pool
+            yield "beside", selector.pool
+
+
+def _pools_beside(node: str, cache: ClusterCache) -> Iterator[_Topic]:
+    """Yields the topics of the cards of a node, for selectors that name only their pool."""
+    return (("beside", name) for _, name in cache.pool_ids_on(node))
 
 
 def _topics(item: Stored | None, cache: ClusterCache) -> Iterator[_Topic]:
@@ -116,10 +124,12 @@ def _topics(item: Stored | None, cache: ClusterCache) -> Iterator[_Topic]:
             yield "taint", item.spec.taint.value
         case SliceTaints():
             yield from (_ANY_POOL, ("pool", item.pool), ("node", item.node))
+            yield from _pools_beside(item.node, cache)
         case ClaimInUse():
             for result in item.results:
                 node = cache.node_of(result.device_id.pool_id)
                 yield from (_ANY_POOL, ("pool", result.pool), ("node", node))
+                yield from _pools_beside(node, cache)
         case Pod():
             if item.node:
                 yield "node", item.node

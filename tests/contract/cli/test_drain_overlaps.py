@@ -58,10 +58,8 @@ def suggestions(result):
 
 
 WARNED = {
-    "UUID": (f"drain {UUID}-n1", "drain"),
     "name": ("drain gpu-0", "drain"),
     "partition": ("drain part-0", "drain"),
-    "address and driver": (f"drain {ADDRESS} --driver gpu.example.com", "drain"),
     "whole driver": ("drain --driver gpu.example.com", "drain"),
     "without evictions": ("drain gpu-0 --no-evict", "drain --no-evict"),
     "cordon": ("cordon gpu-0", "cordon"),
@@ -84,6 +82,8 @@ def test_the_suggested_command_covers_both_drivers(cluster, case):
 
 SILENT = {
     "address": f"drain {ADDRESS} --node n1",
+    "UUID": f"drain {UUID}-n1",
+    "address and driver": f"drain {ADDRESS} --node n1 --driver gpu.example.com",
     "whole node": "drain --node n1",
     "both names": "drain n1/gpu-0 render",
     "another card": "drain n1/gpu-1",

@@ -108,15 +108,26 @@ def test_the_command_in_the_warning_of_a_drain_empties_the_card(sandbox):
 
     sandbox.run("operator", "dra_operator", "--mode=observe", "--no-leader-election")
     wait_for("the operator runs", lambda: "caches synced" in sandbox.log("operator"), 60.0)
-    warning = run("drain GPU-5e1f9a0c").err
+    warning = run("drain gpu-0").err
     assert running(sandbox) == {"video", "healthy"}
 
     (command,) = re.findall("to cover both drivers, run: dra (.*)", warning)
-    run(command)
+    run(f"{command} --yes")
 
     assert running(sandbox) == {"healthy"}
     run(command.replace("drain", "undrain"))
     assert sandbox.objects("devicemaintenances") == []
+
+
+@pytest.mark.usefixtures("gpu_of_two_drivers")
+def test_a_drain_by_uuid_evicts_the_pod_of_the_set_render(sandbox):
+    sandbox.run("operator", "dra_operator", "--mode=observe", "--no-leader-election")
+    wait_for("the operator runs", lambda: "caches synced" in sandbox.log("operator"), 60.0)
+
+    done = dra("drain", "GPU-5e1f9a0c", "--yes", f"--kubeconfig={sandbox.kubeconfig}")
+
+    assert done.rows[-1] == "Done: 2 devices drained"
+    assert running(sandbox) == {"healthy"}
 
 
 @pytest.mark.usefixtures("gpu_of_two_drivers")

@@ -564,7 +564,7 @@ def test_a_drain_by_name_says_that_the_card_is_still_in_use(admin: Admin) -> Non
     admin.bare_pod("p")
     *_, last = admin.dra("drain", "whole").splitlines()
     assert last.startswith("The card is still in use, as a-0; to drain all of it, run: dra ")
-    admin.dra(*last.partition("run: dra ")[2].split())
+    admin.dra(*last.partition("run: dra ")[2].split(), "--yes")
     assert admin.pods() == []
     assert admin.dra("undrain", "GPU-A").count("deleted") == 2
 
@@ -614,18 +614,19 @@ def test_one_of_several_devices_returns_alone(admin: Admin) -> None:
     settings = "--reason=new fans", "--wait", "--deadline=8h", "--max-terminating=2"
     admin.dra("drain", "node-1/gpu-0", "node-1/gpu-1", "node-1/gpu-2", "--name=fans", *settings)
     old = maintenances(admin)["fans"]
-    assert "would return node-1/gpu-1\n" in admin.dra("undrain", "--dry-run", "gpu-1")
+    preview = admin.dra("undrain", "--dry-run", "gpu-1", "--name=fans")
+    assert "would return node-1/gpu-1\n" in preview
     assert list(maintenances(admin)) == ["fans"]
 
     with never_free(admin, "gpu-0", "gpu-2"):
-        admin.dra("undrain", "gpu-1")  # node-2 has a gpu-1, too
+        admin.dra("undrain", "gpu-1", "--name=fans")  # node-2 has a gpu-1, too
     assert admin.tainted() == ["gpu-0", "gpu-2"]
     ((name, new),) = maintenances(admin).items()
     assert new["spec"] == old["spec"] | {"devices": old["spec"]["devices"][::2]}
     admin.dra("drain", "node-1/gpu-0", "node-1/gpu-2", f"--name={name}", *settings)
     assert maintenances(admin)[name]["spec"] == new["spec"], "the deadline stays"
 
-    assert "gpu-1 is not under maintenance" in admin.dra("undrain", "gpu-1", "gpu-2")
+    assert "gpu-1 is not under maintenance" in admin.dra("undrain", "gpu-1", "gpu-2", "--name=fans")
     assert admin.tainted() == ["gpu-0"]
     assert list(maintenances(admin)) == ["fans"]
 
@@ -685,7 +686,7 @@ def test_a_test_pod_outlasts_the_return_of_another_device_and_its_next_drain(adm
 def test_several_undrains_at_once_succeed_and_the_first_drain_undoes_them(admin, flags):
     admin.slice("node-1", "a", "b", "c")
     admin.dra("drain", "a", "b", "c", *flags)
-    processes = [start_dra(admin, "undrain", name) for name in "aba"]
+    processes = [start_dra(admin, "undrain", name, *flags) for name in "aba"]
     printed = [process.communicate()[0] for process in processes]
     assert [process.returncode for process in processes] == [0, 0, 0], printed
     assert admin.tainted() == ["c"]
@@ -717,8 +718,9 @@ def test_a_pod_with_a_returned_and_a_remaining_device_is_still_evicted(admin):
     returned, remaining = admin.devices("both").values()
     admin.bare_pod("spared")
     admin.dra("cordon", "a", "b", "c", "--name=fans")
-    admin.dra("undrain", returned, admin.devices("spared")["gpu"])
-    assert "Done: 1 device drained" in admin.dra("drain", remaining, "--name=fans", "--timeout=2m")
+    admin.dra("undrain", returned, admin.devices("spared")["gpu"], "--name=fans")
+    printed = admin.dra("drain", remaining, "--name=fans", "--yes", "--timeout=2m")
+    assert "Done: 1 device drained" in printed
     assert [pod["metadata"]["name"] for pod in admin.pods()] == ["spared"]
 
 
@@ -756,7 +758,7 @@ def test_a_retried_undrain_of_a_driver_leaves_the_drain_of_a_node(admin):
 def test_the_end_of_a_repeated_drain_names_the_device_that_stays_out(admin):
     admin.slice("node-1", "a", "b", "c")
     admin.dra("drain", "a", "b", "c", "--name=fans")
-    admin.dra("undrain", "b")
+    admin.dra("undrain", "b", "--name=fans")
     admin.dra("drain", "a", "b", "c", "--name=fans")
     said = admin.dra("undrain", "--name=fans", status=1)
     assert "still holds node-1/b; " in said
@@ -955,7 +957,8 @@ def test_a_job_without_retries_gets_a_warning_and_the_job_of_the_manual_survives
         preview = admin.dra("drain", "--node=node-1", "--dry-run")
         assert re.findall(r"Job \S+/(\S+) would fail", preview) == ["once"]
 
-        admin.dra("drain", "--node=node-1")
+        assert "/once would fail" in admin.dra("drain", "--node=node-1", status=1)
+        admin.dra("drain", "--node=node-1", "--yes")
         wait_for("one fails", lambda: "BackoffLimit" in str(admin.api("GET", f"{jobs}/once")), LONG)
         (replacement,) = wait_for("the other moves", lambda: admin.running_on("node-2"), LONG)
         assert replacement.startswith("train-")
@@ -980,6 +983,6 @@ def test_the_status_names_the_scheduler_that_ignored_the_taint(admin):
     admin.api("POST", f"{admin.pods_path}/late/binding", binding)
     admin.wait_status("m", "may finish (scheduler kai-scheduler)", phase="Cordoned")
 
-    printed = admin.dra("drain", "node-1/gpu-0", "--name=m", "--timeout=1s", status=1)
+    printed = admin.dra("drain", "node-1/gpu-0", "--name=m", "--yes", "--timeout=1s", status=1)
     assert "use the scheduler kai-scheduler" in printed
     admin.wait_status("m", "which scheduler kai-scheduler may ignore; run kubectl cordon node-1")

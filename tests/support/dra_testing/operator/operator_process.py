@@ -49,6 +49,7 @@ class Operator(Program):
         *arguments: str,
         account: Path | None = None,
         prefix: Sequence[str] = (),
+        program: Sequence[str] = (sys.executable, "-m", "dra_operator"),
     ) -> None:
         self._reserve_port()
         if account is None:
@@ -60,8 +61,7 @@ class Operator(Program):
             f"--http-address=127.0.0.1:{self.port}",
             "--log-format=json",
         )
-        program = (*prefix, sys.executable, "-m", "dra_operator")
-        super().__init__([*flags, *arguments], log, program=program)
+        super().__init__([*flags, *arguments], log, program=(*prefix, *program))
 
     def wait_synced(self) -> None:
         self.wait_for("caches synced", timeout=30)

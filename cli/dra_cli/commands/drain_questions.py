@@ -1,0 +1,58 @@
+"""Asks before ``dra drain`` or ``dra repair start`` loses work.
+
+A *loss* needs consent: an answer on a terminal, or else ``--yes``. A *remark* is worth a question
+only on a terminal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import TYPE_CHECKING
+
+import click
+
+from dra_cli import terminal
+from dra_cli.commands import drain_setup
+from dra_cli.inputs import drained_pods
+from dra_core.errors import ApiForbidden
+from dra_core.model.devices import DeviceId
+
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
+
+
+def may_drain(client: ApiClient, devices: Collection[DeviceId]) -> bool:
+    """Returns whether to go ahead with evicting the pods of the devices. Raises ApiError."""
+    if not devices:
+        return True
+    try:
+        evicted = drained_pods.users(client, devices)
+    except ApiForbidden as error:
+        return is_confirmed("Drain the devices?", [unknown_pods(error)], ())
+    remarks = []
+    count = len(evicted.pods)
+    if count > max(1, evicted.total / 2) and drain_setup.is_interactive():
+        remarks.append(f"{count} of the {evicted.total} pods that use devices would be evicted")
+    return is_confirmed("Drain the devices?", list(drained_pods.losses(client, evicted)), remarks)
+
+
+def unknown_pods(error: ApiForbidden) -> str:
+    return f"cannot tell which pods would be evicted: {error}"
+
+
+def is_confirmed(
+    question: str, losses: Sequence[str], remarks: Sequence[str], *, yes: bool = False
+) -> bool:
+    """Prints the remarks and losses, and returns whether to go ahead. ``yes`` is ``--yes``."""
+    for text in (*remarks, *losses):
+        terminal.notice(text)
+    if yes or not (losses or remarks):
+        return True
+    if drain_setup.is_interactive():
+        if click.confirm(question, err=True):
+            return True
+        terminal.notice("nothing was changed")
+        return False
+    if losses:
+        terminal.notice("nothing was changed; to accept the loss, add --yes")
+    return not losses

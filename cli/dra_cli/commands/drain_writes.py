@@ -1,0 +1,114 @@
+"""Creates or changes the DeviceMaintenances of ``dra drain``, and keeps track of its deadline."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+from dra_cli import terminal
+from dra_cli.commands.drain_names import Part
+from dra_cli.commands.drain_progress import question
+from dra_core import times
+from dra_core.control.maintenance import (
+    DEADLINE_SECONDS,
+    KIND,
+    PART_OF,
+    PATH,
+    Maintenance,
+    Selector,
+)
+from dra_core.errors import ApiConflict
+from dra_core.wire import JSON
+
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
+
+
+def apply(
+    client: ApiClient, part: Part, parts: Sequence[Part], spec: JSON, seconds: int | None
+) -> None:
+    """Creates or changes the DeviceMaintenance of one of the drain's ``parts``.
+
+    ``spec`` has the fields that the other flags set. ``seconds`` is the value of ``--deadline``.
+    """
+    name = part.name
+    deadline = deadline_field(client, seconds, None)
+    annotations = question()
+    if deadline:
+        annotations[DEADLINE_SECONDS] = str(seconds)
+    if part is not parts[0]:
+        annotations[PART_OF] = part.base or parts[0].name
+    try:
+        body = {
+            **KIND,
+            "metadata": {"name": name, "annotations": annotations | dict(part.annotations)},
+            "spec": spec_of(part.items) | deadline | spec,
+        }
+        stored = client.request("POST", PATH, None, body)
+        verb = "created"
+    except ApiConflict:
+        path = f"{PATH}/{name}"
+        # The patch omits spec.devices, from which another command may just have removed an item.
+        # Unless ``spec`` sets evict, null restores its default, which turns a cordon into a drain.
+        changes = {"evict": None, "dryRun": False} | spec
+        changes |= deadline_field(client, seconds, Maintenance.read(client.request("GET", path)))
+        body = {"metadata": {"annotations": annotations}, "spec": changes}
+        stored = client.request("PATCH", path, None, body, content="application/merge-patch+json")
+        verb = "configured"
+    terminal.line(f"devicemaintenance/{name} {verb}")
+    if moment := stored["spec"].get("deadline"):
+        terminal.notice(f"from {moment} on, pods may be deleted despite PodDisruptionBudgets")
+
+
+def spec_of(selectors: Sequence[Selector]) -> JSON:
+    return {"devices": [item.to_json() for item in selectors], "dryRun": False}
+
+
+def evicts_anew(part: Part, parts: Sequence[Part], seconds: int | None, *, waits: bool) -> bool:
+    """Returns whether the command starts the part's evictions, or sets a deadline for them.
+
+    ``seconds`` is ``--deadline``, and ``waits`` is ``--no-evict``.
+    """
+    stored = part.stored
+    if stored is None or stored.dry_run:
+        deadline = stored.deadline if stored else inherited(part, parts, None).get("deadline")
+        return not waits or seconds is not None or deadline is not None
+    if seconds is not None and not _has_deadline_of(stored, seconds):
+        return True
+    return not (waits or stored.evict or stored.is_overdue(datetime.now(UTC)))
+
+
+def inherited(part: Part, parts: Sequence[Part], seconds: int | None) -> JSON:
+    """Returns the fields that a new supplement takes from the drain that exists already."""
+    base = next((item.stored for item in parts if item.name == part.base), None)
+    if base is None or part.stored:
+        return {}
+    spec: JSON = {"maxTerminating": base.max_terminating}
+    if base.reason:
+        spec["reason"] = base.reason
+    if base.deadline and (seconds is None or _has_deadline_of(base, seconds)):
+        spec["deadline"] = times.text(base.deadline)
+    return spec
+
+
+def deadline_field(client: ApiClient, seconds: int | None, stored: Maintenance | None) -> JSON:
+    """Returns the field ``deadline`` to set, or nothing if a ``stored`` deadline is to stay.
+
+    The stored deadline stays if it was set with the same ``--deadline``. If the earlier value is
+    unknown, the deadline can move closer, but is never postponed.
+    """
+    if seconds is None:
+        return {}
+    # The deadline is enforced in the cluster, whose clock may differ from this machine's.
+    now = client.server_time() or datetime.now(UTC)
+    new_deadline = times.add_seconds(now, seconds)
+    if stored and stored.deadline:
+        is_earlier = stored.deadline_seconds is None and stored.deadline <= new_deadline
+        if _has_deadline_of(stored, seconds) or is_earlier:
+            return {}
+    return {"deadline": new_deadline.strftime("%Y-%m-%dT%H:%M:%SZ")}
+
+
+def _has_deadline_of(stored: Maintenance, seconds: int) -> bool:
+    return stored.deadline is not None and stored.deadline_seconds == str(seconds)
