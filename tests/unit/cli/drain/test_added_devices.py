@@ -3,6 +3,7 @@
 import pytest
 
 from dra_core.control.maintenance import ADDED, PATH
+from dra_testing.objects.builders import device
 from dra_testing.operator.drain_commands import board, item, partition
 
 B0 = {"b0", "b0-r0", "b0-r1"}
@@ -99,6 +100,17 @@ def test_a_repeated_drain_takes_new_regions_once_and_returns_them(lab, flags, un
     assert sorted(lab.devices().values()) == [["b0", "b0-r0", "b0-r1"], ["b0-q0"]]
     lab.run(f"undrain {undo}")
     assert lab.devices() == {}
+
+
+@pytest.mark.parametrize("flags", ["", "--name=firmware"])
+def test_a_repeated_drain_by_address_finds_its_repartitioned_card(lab, flags):
+    address = {"resource.kubernetes.io/pciBusID": "0000:3b:00.0"}
+    lab.publish(device("whole", address | {"uuid": "A"}))
+    lab.run(f"drain 0000:3b:00.0 {flags}")
+    before = lab.specs()
+    lab.publish(device("left", address | {"uuid": "B"}), device("right", address | {"uuid": "C"}))
+    lab.run(f"drain 0000:3b:00.0 {flags}")
+    assert lab.specs() == before
 
 
 def test_a_repeated_drain_of_0_12_0_is_completed_with_its_options(lab):
