@@ -82,6 +82,18 @@ def has_cdi_file(cdi_folder: Path | None, driver: str, uid: str) -> bool:
     return cdi_folder is not None and (cdi_folder / f"k8s.{driver}-claim_{uid}.json").exists()
 
 
+def host_paths(cdi_folder: Path | None, driver: str, uid: str) -> set[str]:
+    """Returns the paths of the nodes that a prepared claim's containers get."""
+    if cdi_folder is None:
+        return set()
+    try:
+        content = json.loads((cdi_folder / f"k8s.{driver}-claim_{uid}.json").read_bytes())
+        edits = [device["containerEdits"] for device in content["devices"]]
+        return {node["hostPath"] for item in edits for node in item.get("deviceNodes", ())}
+    except _UNREADABLE:
+        return set()
+
+
 def match(
     machine: Machine,
     devices: Sequence[HostDevice],

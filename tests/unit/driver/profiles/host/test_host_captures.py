@@ -126,7 +126,7 @@ def test_a_vfio_group_is_withheld_while_a_function_has_another_driver(tmp_path, 
     ("first", "second", "noted"),
     [
         ({"usb": [ZIGBEE], "give": ["tty"]}, {"usb": [ZIGBEE], "give": ["usb"]}, True),
-        ({"nodes": ["/dev/sdb"]}, {"nodes": ["/dev/sg1"]}, True),
+        ({"nodes": ["/dev/sdb"]}, {"nodes": ["/dev/sg1"], "shares": 2}, True),
         ({"nodes": ["/dev/nvme0n1"]}, {"nodes": ["/dev/ng0n1"], "shares": 2}, True),
         ({"nodes": ["/dev/sdb"]}, {"nodes": ["/dev/sg0"]}, False),
         ({"nodes": ["/dev/ttyUSB0"]}, {"nodes": ["/dev/bus/usb/001/002"]}, False),

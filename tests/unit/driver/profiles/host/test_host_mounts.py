@@ -76,6 +76,11 @@ WITHHELD = {
     "link": ({"nodes": ["/dev/disk/by-id/usb-stick"]}, "sda1"),
     "exact paths together": ({"together": ["/dev/loop0", "/dev/loop1"]}, "loop1"),
     "plugin's group": (group("/dev/nvme1n1", "/dev/nvme0n1"), "nvme0n1p1"),
+    "wildcard in together": ({"together": ["/dev/nvme[0]n1"]}, "nvme0n1p1"),
+    "with": ({"nodes": ["/dev/loop0"], "with": ["/dev/sda"]}, "sda1"),
+    "optional": ({"nodes": ["/dev/loop0"], "optional": ["/dev/sda"]}, "sda1"),
+    "disk beside a loop pool": ({"together": ["/dev/loop*", "/dev/sd?"], "shares": 4}, "sda1"),
+    "directory with nothing else": ({"nodes": ["/dev/disk/by-id"]}, "sda1"),
 }
 
 
@@ -135,18 +140,14 @@ def test_a_path_that_is_the_system_disk_after_a_reboot_is_withheld(tree):
 
 
 OFFERED_WITH_WARNING = {
-    "all of USB": ({"nodes": ["/dev/bus/usb"], "shares": 4}, "sda1"),
     "pool of loop devices": ({"together": ["/dev/loop*"], "shares": 4}, "loop0"),
     "listed loop devices": ({"together": ["/dev/loop0", "/dev/loop1"], "shares": 4}, "loop0"),
     "plugin's loop devices": (group("/dev/loop0", "/dev/loop1", count=4), "loop0"),
-    "wildcard for monitoring": ({"together": ["/dev/nvme[0]n1"]}, "nvme0n1p1"),
-    "with": ({"nodes": ["/dev/loop0"], "with": ["/dev/sda"]}, "sda1"),
-    "optional": ({"nodes": ["/dev/loop0"], "optional": ["/dev/sda"]}, "sda1"),
 }
 
 
 @pytest.mark.parametrize("case", OFFERED_WITH_WARNING)
-def test_a_set_of_whatever_is_there_is_offered_with_a_warning(tree, case):
+def test_a_shared_pool_of_loop_devices_is_offered_with_a_warning(tree, case):
     device_set, disk = OFFERED_WITH_WARNING[case]
     tree.mount(disk)
     host = host_with(tree, device_set)
@@ -155,16 +156,33 @@ def test_a_set_of_whatever_is_there_is_offered_with_a_warning(tree, case):
     assert host.prepared(name).device_nodes
 
 
-@pytest.mark.parametrize(
-    ("paths", "named"),
-    [(["/dev/loop[0]", "/dev/loop1"], "loop1"), (["/dev/loop0", "/dev/loop[1]"], "loop0")],
-)
-def test_a_mount_that_only_warns_does_not_hide_one_that_withholds(tree, paths, named):
-    tree.mount("loop0")
-    tree.mount("loop1")
-    host = host_with(tree, {"together": paths})
-    assert host.names() == []
-    assert f"mounted from {named}; unmount it" in host.pool().problems["device s"]
+@pytest.mark.parametrize("case", [case for case in WITHHELD if "plugin" not in case])
+def test_a_set_can_allow_disks_in_use(tree, case):
+    device_set, disk = WITHHELD[case]
+    host = host_with(tree, device_set | {"allowDisksInUse": True})
+    unmounted = host.nodes()
+    tree.mount(disk)
+    assert host.nodes() == unmounted
+    assert not host.pool().problems
+
+
+SWAPS = "Filename\tType\tSize\tUsed\tPriority\n{}\t{}\t1024\t0\t-2\n"
+IN_PROC = {
+    "swap": ("swaps", SWAPS.format("/dev/sda1", "partition"), True),
+    "swap, seen from a container": ("swaps", SWAPS.format("/sda1", "partition"), True),
+    "swap on another disk": ("swaps", SWAPS.format("/dev/sda11", "partition"), False),
+    "a swap file of that name": ("swaps", SWAPS.format("/sda1", "file"), False),
+    "an external journal": ("fs/jbd2/sda1", "", True),
+    "the journal of another disk": ("fs/jbd2/sda11", "", False),
+}
+
+
+@pytest.mark.parametrize("case", IN_PROC)
+def test_a_disk_with_swap_or_a_journal_is_withheld(tree, case):
+    name, content, is_withheld = IN_PROC[case]
+    host = host_with(tree, {"nodes": ["/dev/sda"]})
+    (tree.proc / name).write_text(content)
+    assert (host.names() == []) is is_withheld
 
 
 def test_a_read_only_file_is_offered_without_a_warning(tree):
@@ -255,7 +273,7 @@ def test_a_mount_that_a_pod_leaves_behind_withholds_the_disk(tmp_path):
 
 def test_a_pod_that_monitors_the_system_disk_does_not_free_it_for_other_sets(tmp_path):
     sets = {
-        "monitor": {"together": ["/dev/nvme[0]n1"], "shares": 2},
+        "monitor": {"together": ["/dev/nvme[0]n1"], "shares": 2, "allowDisksInUse": True},
         "scratch": {"nodes": ["/dev/nvme0n1"], "shares": 2},
     }
     node = node_with_disks(tmp_path, sets)
@@ -263,3 +281,110 @@ def test_a_pod_that_monitors_the_system_disk_does_not_free_it_for_other_sets(tmp
     node.run("a", "monitor")
     node.see()
     assert node.taints() == {"monitor": ""}
+
+
+STICK_FILE = "/dev/bus/usb/001/012"
+WITH_ALL_OF_USB = {
+    "nodes": {"nodes": ["/dev/bus/usb"]},
+    "together": {"together": ["/dev/bus/usb", "/dev/loop0"]},
+    "with": {"nodes": ["/dev/loop0"], "with": ["/dev/bus/usb"]},
+}
+
+
+def node_with_all_of_usb(folder, key="nodes"):
+    node = node_with_disks(folder, {"s": WITH_ALL_OF_USB[key] | {"shares": 4}})
+    node.kernel.usb("1-3", "0403:6001", {})
+    node.kernel.link("stick", STICK_FILE.removeprefix("/dev/"))
+    node.see()
+    return node
+
+
+def share():
+    return {"shareID": str(uuid.uuid4())}
+
+
+@pytest.mark.parametrize("key", WITH_ALL_OF_USB)
+def test_a_directory_is_offered_without_the_files_of_a_disk_in_use(tmp_path, key):
+    node = node_with_all_of_usb(tmp_path, key)
+    everything = node.run("before", "s", **share())
+    node.kernel.mount("sda1")
+
+    after = node.run("after", "s", **share())
+
+    assert set(everything) - set(after) == {STICK_FILE}
+    assert "/dev/stick" not in node.names("after")
+    node.start_driver()
+    assert node.taints() == {"s": ""}
+    assert node.paths("before") == everything
+    assert node.paths("after") == after
+
+
+def test_a_claim_with_admin_access_gains_no_disk_when_it_is_prepared_again(tmp_path):
+    node = node_with_all_of_usb(tmp_path)
+    node.kernel.mount("sda1")
+    node.run("a", "s", adminAccess=True)
+    node.start_driver()
+    assert STICK_FILE not in node.paths("a")
+
+
+def test_a_claim_that_has_the_system_disk_keeps_it_but_frees_it_for_no_other(tmp_path):
+    monitor = {"together": ["/dev/nvme[0]n1"], "shares": 2}
+    node = node_with_disks(tmp_path, {"s": monitor | {"allowDisksInUse": True}})
+    node.kernel.mount("nvme0n1p1")
+    node.run("a", "s", **share())
+
+    node.configure({"s": monitor})
+    node.start_driver()
+
+    assert node.paths("a") == ["/dev/nvme0n1"]
+    assert node.evict_after("s") is None
+    assert node.taints() == {}
+    with pytest.raises(PreparationFailed, match="mounted from nvme0n1p1"):
+        node.run("b", "s", **share())
+
+
+def test_a_pod_may_mount_a_disk_that_it_has_by_a_wildcard(tmp_path):
+    node = node_with_disks(tmp_path, {"s": {"together": ["/dev/nvme[1]n1"], "shares": 2}})
+    node.run("a", "s", **share())
+    node.kernel.mount("nvme1n1p1")
+    node.start_driver()
+    assert node.taints() == {"s": ""}
+    assert node.run("b", "s", **share()) == ["/dev/nvme1n1"]
+
+
+PARTITIONS = ["/dev/nvme1n1p1", "/dev/nvme1n1p2"]
+
+
+@pytest.mark.parametrize(
+    ("device_set", "offered"),
+    [
+        pytest.param({"nodes": ["/dev/nvme1n1*"]}, ["/dev/nvme1n1"], id="exclusive"),
+        pytest.param({"nodes": ["/dev/nvme1n1p*"]}, PARTITIONS, id="only partitions"),
+        pytest.param({"nodes": ["/dev/nvme1*"]}, ["/dev/nvme1"], id="with the controller"),
+        pytest.param(
+            {"nodes": ["/dev/nvme1n1*"], "shares": 2}, ["/dev/nvme1n1", *PARTITIONS], id="shared"
+        ),
+    ],
+)
+def test_a_disk_and_its_partitions_are_not_both_exclusive_devices(tree, device_set, offered):
+    assert list(host_with(tree, device_set).nodes().values()) == [[path] for path in offered]
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        pytest.param("/dev/nvme1n1", "/dev/nvme1n1p1", id="the claim has the disk"),
+        pytest.param("/dev/nvme1n1p1", "/dev/nvme1n1", id="the claim has a partition"),
+    ],
+)
+def test_they_stay_apart_when_the_set_changes_under_a_claim(tmp_path, before, after):
+    node = node_with_disks(tmp_path, {"s": {"nodes": [before]}})
+    node.run("a", *node.taints())
+    node.configure({"s": {"nodes": [after]}})
+    node.see()
+    assert node.taints() == {}
+
+    node.end("a")
+    node.see()
+
+    assert node.run("b", *node.taints()) == [after]
