@@ -7,7 +7,7 @@ from enum import Enum
 from typing import Any
 
 from dra_core.errors import printable, shorten
-from dra_core.model.health import EFFECTS, HEALTHY, UNHEALTHY, UNKNOWN, Health
+from dra_core.model.health import EFFECTS, HEALTHY, UNHEALTHY, UNKNOWN, DefaultEffect, Health
 from dra_driver.publishing.rules.taint_repair import valid_value
 
 
@@ -20,7 +20,8 @@ def corrected(reported: object) -> tuple[Health, str]:
         problem = f"health() must return Health objects, not {printable(reprlib.repr(reported))}"
         return Health(UNKNOWN, problem), problem
     problems = []
-    effect = _match_name(reported.effect, EFFECTS)
+    is_default = isinstance(reported.effect, DefaultEffect)
+    effect = reported.effect if is_default else _match_name(reported.effect, EFFECTS)
     if reported.effect is not None and (effect is None or effect != reported.effect):
         effect = effect or "NoSchedule"
         problems.append(
@@ -29,7 +30,7 @@ def corrected(reported: object) -> tuple[Health, str]:
     state = _match_name(reported.state, (HEALTHY, UNHEALTHY, UNKNOWN))
     if state is None or state != reported.state:
         if state is None:
-            state = UNHEALTHY if effect else UNKNOWN
+            state = UNHEALTHY if effect and not is_default else UNKNOWN
             if effect == "NoExecute":
                 effect = "NoSchedule"
         problems.append(

@@ -45,8 +45,10 @@ def test_a_taint_that_was_lifted_on_a_full_disk_does_not_return_with_a_restart(
     assert (GPU in Faults(tmp_path / "health.json", 20.0).tainted()) is is_tainted
 
 
-def test_without_an_effect_nothing_is_tainted_and_no_file_is_written(faults, tmp_path):
-    assert history(faults, [Health("Unhealthy"), Health("Healthy", effect="NoExecute")]) == [0, 0]
+def test_with_the_effect_none_nothing_is_tainted_and_no_file_is_written(faults, tmp_path):
+    assert history(
+        faults, [Health("Unhealthy", effect=None), Health("Healthy", effect="NoExecute")]
+    ) == [0, 0]
     assert not list(tmp_path.iterdir())
 
 
@@ -110,3 +112,31 @@ def test_a_vanished_device_is_forgotten_after_an_hour_and_an_unreported_one_neve
 def test_a_damaged_file_does_not_stop_the_checks(tmp_path, text):
     (tmp_path / "health.json").write_text(text)
     assert history(Faults(tmp_path / "health.json", 20.0), [GOOD, BAD]) == [False, True]
+
+
+@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
+@pytest.mark.parametrize(
+    ("reports", "stays"),
+    [
+        pytest.param([Health("Unhealthy")], False, id="the default"),
+        pytest.param([BAD], True, id="an explicit NoSchedule"),
+        pytest.param([Health("Unhealthy"), BAD], True, id="the default, then explicit"),
+        pytest.param([BAD, Health("Unhealthy", value="b")], True, id="explicit, then the default"),
+        pytest.param(
+            [Health("Unhealthy", "", "None"), Health("Unhealthy")], False, id="after None"
+        ),
+    ],
+)
+def test_only_a_default_taint_ends_when_the_device_is_omitted(
+    faults, tmp_path, reports, stays, restarts
+):
+    history(faults, reports)
+    if restarts:
+        faults = Faults(tmp_path / "health.json", 20.0)
+    faults.update({GPU}, {GPU: UNKNOWN}, 100.0, omitted={GPU})
+    faults.update({GPU}, {GPU: UNKNOWN}, 119.0, omitted={GPU})
+    assert GPU in faults.tainted()
+
+    faults.update({GPU}, {GPU: UNKNOWN}, 120.0, omitted={GPU})
+
+    assert (GPU in faults.tainted()) is stays

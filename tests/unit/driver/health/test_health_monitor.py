@@ -25,11 +25,11 @@ def first_pool(health):
 
 
 @contextlib.contextmanager
-def running(driver, folder, report=None, metrics=None):
+def running(driver, folder, report=None, metrics=None, recovery=60):
     health = monitor.HealthMonitor(
         "gpu.example.com",
         driver,
-        Faults(folder / "health.json", 60),
+        Faults(folder / "health.json", recovery),
         interval=3600,
         prepared=list,
         pools_changed=Mock(),
@@ -177,3 +177,37 @@ def test_a_fault_that_spreads_to_other_devices_counts_once(tmp_path):
             health.refresh()
             wait_for_metric(metrics, "device_health/Unhealthy", len(unhealthy))
             wait_for_metric(metrics, "device_faults_total", faults)
+
+
+@pytest.mark.parametrize(
+    ("report", "effects"),
+    [
+        pytest.param(api.Health("Unhealthy", "hot"), ["NoSchedule"], id="unhealthy"),
+        pytest.param(api.Health("Unhealthy", "hot", effect=None), [], id="without a taint"),
+        pytest.param(api.Health("Healthy"), [], id="healthy"),
+        pytest.param(api.Health("Unknown"), [], id="unknown"),
+        pytest.param(api.Health("fine"), [], id="an invalid state"),
+    ],
+)
+def test_an_unhealthy_device_is_tainted_by_default(report, effects, tmp_path):
+    with running(Mock(pools=lambda: POOLS, health=lambda: {"gpu-0": report}), tmp_path) as health:
+        assert [taint.effect for taint in first_pool(health).devices[0].taints] == effects
+
+
+@pytest.mark.parametrize(
+    ("later", "stays"),
+    [
+        pytest.param({"return_value": {}}, False, id="omitted"),
+        pytest.param({"return_value": {"gpu-0": api.Health("Unknown")}}, True, id="unknown"),
+        pytest.param({"side_effect": OSError}, True, id="the check fails"),
+    ],
+)
+def test_a_driver_can_report_only_its_broken_devices(later, stays, tmp_path):
+    driver = Mock(pools=lambda: POOLS, health=lambda: {"gpu-0": api.Health("Unhealthy")})
+    with running(driver, tmp_path, recovery=0) as health:
+        assert first_pool(health).devices[0].taints
+        driver.health = Mock(**later)
+
+        wait_for("a check has ended", lambda: health.refresh() or driver.health.call_count > 1)
+
+        assert bool(first_pool(health).devices[0].taints) is stays
