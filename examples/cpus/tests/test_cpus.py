@@ -189,3 +189,13 @@ def test_it_starts_only_without_a_cpu_manager(
     dra_sandbox.run_driver("node-1", CpusDriver, options)
     with pytest.raises(SandboxFailed, match=error):
         dra_sandbox.wait("it publishes", lambda: dra_sandbox.objects("ResourceSlice"))
+
+
+@pytest.mark.dra_sandbox(feature_gates={"DRANodeAllocatableResources": False})
+@pytest.mark.usefixtures("runtime")
+def test_no_cpu_is_offered_that_the_scheduler_would_not_count(
+    dra_sandbox: Sandbox, options: dict[str, str]
+) -> None:
+    dra_sandbox.run_driver("node-1", CpusDriver, options)
+    (found,) = dra_sandbox.wait("a slice", lambda: dra_sandbox.objects("ResourceSlice"))
+    assert not found["spec"].get("devices")

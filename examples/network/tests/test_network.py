@@ -124,3 +124,15 @@ def test_a_link_that_it_has_not_made_stays_as_it_is(sandbox: Sandbox) -> None:
     sandbox.delete("Pod", "network-a")
     sandbox.delete("Pod", "network-b")
     assert run("ip", "link") == before
+
+
+def test_a_pod_waits_while_an_ended_pod_has_its_address(sandbox: Sandbox) -> None:
+    sandbox.apply(CLASS, EXAMPLE)
+    sandbox.wait_for_pod("network-b")
+    with container("--net") as lingering:
+        assert run_hook(sandbox, "network-a", lingering) == ""
+        sandbox.delete("Pod", "network-a")
+        sandbox.apply(EXAMPLE)
+        sandbox.wait("a refusal", lambda: "an ended pod" in str(sandbox.events("network-a")))
+    with container("--net") as pid:
+        assert run_hook(sandbox, "network-a", pid) == ""

@@ -16,6 +16,7 @@ def at_least_one(text: str) -> None:
 class ScratchDriver:
     DRIVER_NAME = "scratch.example.com"
     SUMMARY = "scratch space in memory, with a daemon"
+    SERIALIZE_CALLS = False  # each claim has its own directory and daemon
     OPTIONS = (
         api.Option("count", "4", "number of devices", check=at_least_one),
         api.Option("mebibytes", "16", "size of each", check=at_least_one),
