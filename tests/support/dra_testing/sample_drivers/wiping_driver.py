@@ -12,11 +12,15 @@ class Boards:
     """The wipe fails while the option's folder has a file ``broken``."""
 
     DRIVER_NAME, SUMMARY = NAME, "boards with memory"
-    OPTIONS = (api.Option("folder", "", "has the memory of each board"),)
+    OPTIONS = (
+        api.Option("folder", "", "has the memory of each board"),
+        api.Option("label", "é", "is the variable LABEL"),
+    )
 
     def __init__(self, context):
         self._node = context.node_name
         self._folder = Path(context.options()["folder"])
+        self._label = context.options()["label"]
 
     def pools(self):
         return [api.Pool(self._node, tuple(api.Device(name, {"name": name}) for name in BOARDS))]
@@ -32,7 +36,7 @@ class Boards:
             api.Mount(str(memory), "/memory", ("rw",)),
             api.Mount(str(memory), "/view", ("noexec",)),
         )
-        return api.ContainerEdits({"BOARD": board, "LABEL": "é \U0001f4be"}, mounts=mounts)
+        return api.ContainerEdits({"BOARD": board, "LABEL": self._label}, mounts=mounts)
 
     def unprepare(self, _claim, results):
         for result in results:
