@@ -1,6 +1,6 @@
 """Lets the kubelet's calls overtake the claims that the driver prepares again by itself.
 
-With ``SERIALIZE_CALLS``, all calls wait for one file lock, which has no order. So only one recovery
+Calls that are serialized all wait for one file lock, which has no order. So only one recovery
 at a time may wait for it, and only after the calls that waited during the previous recovery. A new
 pod thus waits for at most one recovery, and a stream of new pods does not starve the recoveries.
 """

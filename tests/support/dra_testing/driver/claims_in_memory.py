@@ -73,6 +73,8 @@ class ClaimServer(RecordingClient):
 class Vendor:
     """A vendor's driver that notes its calls. A call is named like "prepare a"."""
 
+    SERIALIZE_CALLS = False
+
     def __init__(self):
         self.calls = []
         #: The calls that raise ``error``.

@@ -321,6 +321,7 @@ class TogetherInOneVariable(Together, OneVariable):
 
 class Cards:
     DRIVER_NAME, SUMMARY = "cards.example.com", "cards"
+    SERIALIZE_CALLS = False
     OPTIONS = (api.Option("folder", "", "has the variant and the hardware"),)
 
     def __init__(self, context):

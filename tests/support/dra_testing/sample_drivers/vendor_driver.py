@@ -68,6 +68,7 @@ def _part(name: str, slots: int, **fields: Any) -> api.Device:
 class VendorDriver:
     SUMMARY: ClassVar[str] = "for tests"
     DRIVER_NAME: ClassVar[str] = "vendor.example.com"
+    SERIALIZE_CALLS: ClassVar[bool] = False
     OPTIONS: ClassVar[Sequence[api.Option]] = (
         api.Option("folder", "/", "folder of barriers and calls"),
         api.Option("count", "1", "number of devices", int),

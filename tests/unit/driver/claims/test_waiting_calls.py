@@ -266,12 +266,13 @@ def test_a_driver_that_stops_still_rolls_back_a_failed_prepare(driver):
     assert not driver.checkpoint("a").exists()
 
 
-# -- drivers with SERIALIZE_CALLS ------------------------------------------------------------------
+# -- calls that are serialized ---------------------------------------------------------------------
 
 
 @pytest.fixture
-def serial(driver):
-    driver.vendor.SERIALIZE_CALLS = True
+def serial(driver, monkeypatch):
+    """A driver that does not set SERIALIZE_CALLS."""
+    monkeypatch.delattr(type(driver.vendor), "SERIALIZE_CALLS")
     driver.start()
     return driver
 
