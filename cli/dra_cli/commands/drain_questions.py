@@ -14,7 +14,6 @@ import click
 from dra_cli import terminal
 from dra_cli.commands import drain_setup
 from dra_cli.inputs import drained_pods
-from dra_core.errors import ApiForbidden
 from dra_core.model.devices import DeviceId
 
 if TYPE_CHECKING:
@@ -25,19 +24,8 @@ def may_drain(client: ApiClient, devices: Collection[DeviceId]) -> bool:
     """Returns whether to go ahead with evicting the pods of the devices. Raises ApiError."""
     if not devices:
         return True
-    try:
-        evicted = drained_pods.users(client, devices)
-    except ApiForbidden as error:
-        return is_confirmed("Drain the devices?", [unknown_pods(error)], ())
-    remarks = []
-    count = len(evicted.pods)
-    if count > max(1, evicted.total / 2) and drain_setup.is_interactive():
-        remarks.append(f"{count} of the {evicted.total} pods that use devices would be evicted")
-    return is_confirmed("Drain the devices?", list(drained_pods.losses(client, evicted)), remarks)
-
-
-def unknown_pods(error: ApiForbidden) -> str:
-    return f"cannot tell which pods would be evicted: {error}"
+    risks = drained_pods.risks(client, devices, of_size=drain_setup.is_interactive())
+    return is_confirmed("Drain the devices?", risks, ())
 
 
 def is_confirmed(
