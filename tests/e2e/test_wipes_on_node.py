@@ -23,8 +23,8 @@ pytestmark = [pytest.mark.node, pytest.mark.timeout(900)]
 
 
 @pytest.fixture
-def pods(cluster_node):
-    made = Namespace(cluster_node, "wipes")
+def pods(cluster_node, tmp_path):
+    made = Namespace(cluster_node, tmp_path.name.replace("_", "-"))
     made.apply(device_class(NAME, NAME))
     yield made
     made.close()
