@@ -16,6 +16,7 @@ Errors are ``{reason, message}``.
 
 from __future__ import annotations
 
+import ipaddress
 import json
 import threading
 import time
@@ -24,6 +25,7 @@ from typing import Any, Final
 from urllib.parse import parse_qs, urlsplit
 
 from dra_fabric_client import JSON, RequestError
+from dra_sandbox import owner_only
 from dra_sandbox.fabric.model import FAULTS, OPERATIONS, Fabric, Fault
 
 _BODY_MAX: Final = 2**16
@@ -153,6 +155,7 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _serve(self) -> None:
         try:
+            self._check_sender()
             url = urlsplit(self.path)
             query = parse_qs(url.query)
             answer = self.server.service.handle(self.command, url.path, query, self._body())
@@ -164,6 +167,17 @@ class _Handler(BaseHTTPRequestHandler):
             self._respond(400, {"reason": "Invalid", "message": str(error)})
         else:
             self._respond(200 if self.command == "GET" else 202, answer)
+
+    def _check_sender(self) -> None:
+        """Refuse web pages. Whoever listens on another address than loopback wants other users."""
+        headers = {name.title(): value for name, value in self.headers.items()}
+        address = self.server.socket.getsockname()
+        reason = owner_only.refusal_of_web_page(headers)
+        if ipaddress.ip_address(address[0]).is_loopback:
+            reason = owner_only.refusal(headers, self.client_address, address)
+        if reason:
+            self.close_connection = True  # the body stays unread
+            raise RequestError(403, "Forbidden", reason)
 
     def _body(self) -> JSON:
         length = int(self.headers.get("Content-Length") or 0)

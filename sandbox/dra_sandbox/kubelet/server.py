@@ -11,6 +11,7 @@ from typing import Final
 
 from aiohttp import web
 
+from dra_sandbox import owner_only
 from dra_sandbox.kubelet.pods import Logs
 
 #: Seconds between checks whether a container has ended, while a client follows its log.
@@ -30,6 +31,8 @@ async def log_server(logs: Sequence[Logs], certificate: Path | None) -> AsyncIte
         tls.load_cert_chain(certificate)
 
     async def respond(request: web.Request) -> web.StreamResponse:
+        if reason := owner_only.refusal_of(request):
+            raise web.HTTPForbidden(text=reason)
         key = (request.match_info["ns"], request.match_info["pod"], request.match_info["container"])
         node_logs = next((log for log in logs if key in log), None)
         if node_logs is None:
