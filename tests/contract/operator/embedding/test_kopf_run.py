@@ -312,10 +312,10 @@ def test_another_module_of_the_operator_gets_a_warning(harness):
 
 
 USERS_TESTS = f"""
-import threading, time
+import os, threading, time
 import pytest
 from kopf.testing import KopfRunner
-from kubernetes import client
+from kubernetes import client, config
 
 CLAIM = dict(apiVersion="resource.k8s.io/v1", kind="ResourceClaim", metadata=dict(name="c"))
 REQUEST = dict(name="r", exactly=dict(deviceClassName="any"))
@@ -328,9 +328,9 @@ def runs_operator():
     return any(thread.name == "operator" for thread in threading.enumerate())
 
 @pytest.mark.parametrize("arguments", [{EMBEDDED}, ["-A"]])
-def test_with_and_without(dra_default_sandbox, arguments):
+def test_with_and_without(dra_sandbox, arguments):
     with KopfRunner(["run", *arguments, "handlers.py"]) as runner:
-        wait_handled(dra_default_sandbox)
+        wait_handled(dra_sandbox)
         assert runs_operator() is ("-m" in arguments)
         assert client.ResourceV1Api().read_namespaced_resource_claim("c", "default")
     assert runner.exit_code == 0
@@ -344,6 +344,10 @@ def test_a_lost_lease_ends_the_runner_alone(dra_default_sandbox):
         dra_default_sandbox.wait("the operator ends", lambda: not runs_operator())
     assert runner.exit_code == 1
     assert "the Lease is lost" in runner.output
+
+def test_the_cluster_of_the_shell_is_restored():
+    assert os.environ["KUBECONFIG"].endswith("/none")
+    assert config.kube_config.KUBE_CONFIG_DEFAULT_LOCATION.endswith("/none")
 """
 
 
@@ -352,4 +356,4 @@ def test_it_runs_in_kopfs_runner_for_tests_in_any_order(tmp_path):
     (tmp_path / "handlers.py").write_text(HANDLER)
     command = sys.executable, "-m", "pytest", "-q", "mine.py"
     done = run(tmp_path, command, USERS_TESTS, KUBECONFIG=str(tmp_path / "none"), PYTHONWARNINGS="")
-    assert "3 passed" in done.stdout, done.stdout + done.stderr
+    assert "4 passed" in done.stdout, done.stdout + done.stderr
