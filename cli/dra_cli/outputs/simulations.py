@@ -64,21 +64,30 @@ def _verdict(outcome: Outcome, cause: str) -> str:
     if outcome.hangs:
         return why
     if outcome.workload["kind"] == "Pod":
-        text = "would not run"
-        if outcome.placed:
-            text = f"would run on {_node_and_devices(outcome.placed[0])}"
-        if not outcome.displaced:
-            return f" {text}{why}"
-        replacement = (
-            "is recreated, and" if is_recreated(outcome.workload) else "has no controller; a copy"
+        return f" {_pod_verdict(outcome)}{why}"
+    if outcome.depends_on_luck:
+        return (
+            f" may not run; only with luck is there room for {counted(outcome.wanted, 'replica')}"
         )
-        return f" loses its place, {replacement} {text}{why}"
     text = f": {len(outcome.placed)} of {counted(outcome.wanted, 'replica')} would run"
     if outcome.room is None:
         return f"{text}; {cause}" if cause else text
     total = outcome.wanted + outcome.room
     capacity = f"at least {total}" if outcome.room == ROOM_MAX else total
     return f"{text}; there is room for {capacity} in all"
+
+
+def _pod_verdict(outcome: Outcome) -> str:
+    text = "would not run"
+    if outcome.depends_on_luck:
+        text = f"may not run; with luck, it runs on {_node_and_devices(outcome.placed[0])}"
+    elif outcome.placed:
+        text = f"would run on {_node_and_devices(outcome.placed[0])}"
+    if not outcome.displaced:
+        return text
+    if is_recreated(outcome.workload):
+        return f"loses its place, is recreated, and {text}"
+    return f"loses its place, has no controller; a copy {text}"
 
 
 def _node_and_devices(placed: Placed) -> str:
@@ -104,6 +113,7 @@ def to_json(
                 "displaced": outcome.displaced,
                 "replicas": outcome.wanted,
                 "fitting": len(outcome.placed),
+                "dependsOnLuck": outcome.depends_on_luck,
                 "unchanged": outcome.is_unchanged,
                 "kept": outcome.kept,
                 "room": outcome.room,
