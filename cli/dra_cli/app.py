@@ -95,7 +95,7 @@ def _run(words: Sequence[str]) -> int:  # noqa: PLR0911 - one return for each er
     try:
         result = cli.main(words, prog_name=PROGRAM, standalone_mode=False)
     except click.UsageError as error:
-        return _print_usage(error)
+        return _print_usage(error, words)
     except click.ClickException as error:
         return _print_error(error.format_message())
     except DraError as error:
@@ -116,12 +116,12 @@ def _run(words: Sequence[str]) -> int:  # noqa: PLR0911 - one return for each er
     return int(result or 0)
 
 
-def _print_usage(error: click.UsageError) -> int:
+def _print_usage(error: click.UsageError, words: Sequence[str]) -> int:
     if isinstance(error, click.exceptions.NoArgsIsHelpError):
         terminal.text(error.format_message())
         return 0
     command = error.ctx.command_path if error.ctx else PROGRAM
-    return _print_error(f"{usage_errors.message(error)} (see {command} --help)")
+    return _print_error(f"{usage_errors.message(error, words)} (see {command} --help)")
 
 
 def _print_error(text: str) -> int:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 import click
+
+from dra_core import passwords
 
 #: Words that users type in place of a subcommand, by command group and subcommand. click's own
 #: suggestions only cover similar spellings.
@@ -47,17 +50,20 @@ _NODE_WITH_NAME: Final = (
 )
 
 
-def message(error: click.UsageError) -> str:
+def message(error: click.UsageError, words: Sequence[str]) -> str:
+    """Returns the text for an error in the command line ``words``."""
     text = error.format_message().rstrip(".")
+    # click has no exception class for this error.
+    has_extra_argument = text.startswith("Got unexpected extra argument")
+    if has_extra_argument or isinstance(error, click.NoSuchCommand):
+        text = _without_passwords(text, words)
     if error.ctx is None:
         return text
     command = error.ctx.command_path
     if isinstance(error, click.NoSuchCommand):
-        for meant, words in _SYNONYMS.get(command, {}).items():
-            if error.command_name in words:
+        for meant, synonyms in _SYNONYMS.get(command, {}).items():
+            if error.command_name in synonyms:
                 return f"No such command {error.command_name!r}; use: {command} {meant}"
-    # click has no exception class for this error.
-    has_extra_argument = text.startswith("Got unexpected extra argument")
     if command == "dra doctor":
         has_value = isinstance(error, click.BadOptionUsage) and error.option_name == "--node"
         if has_value or (has_extra_argument and error.ctx.params.get("node")):
@@ -65,4 +71,12 @@ def message(error: click.UsageError) -> str:
     if has_extra_argument and command in _FLAG_FOR_ARGUMENT:
         flag, purpose = _FLAG_FOR_ARGUMENT[command]
         return f"{text}; to {purpose}, use: {command} {flag}"
+    return text
+
+
+def _without_passwords(text: str, words: Sequence[str]) -> str:
+    """Hides the login in each misplaced word, which may be the address of a server."""
+    for word in words:
+        shown = passwords.hide_in_url(word)
+        text = text.replace(repr(word), repr(shown)).replace(word, shown)
     return text

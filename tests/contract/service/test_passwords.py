@@ -32,6 +32,7 @@ URLS = {
     "SOCKS": f"socks5://me:{SECRET}@ADDRESS",
     "a mistyped scheme": f"htps://me:{SECRET}@ADDRESS",
     "no scheme": f"me:{SECRET}/x@ADDRESS",
+    "a token without a scheme": f"{SECRET}@127.0.0.1:x",
     "a question mark": f"http://me:{SECRET}?x@ADDRESS",
     "a number sign": f"http://me:{SECRET}#x@ADDRESS",
     "brackets": f"http://me:[{SECRET}]@ADDRESS",
@@ -246,3 +247,11 @@ def test_the_operator_logs_a_proxys_status_and_retries(status, embedded_api, tmp
             proxy.refusal = ""
             create_and_wait_for_handler("after")
     assert SECRET not in log.read_text()
+
+
+@pytest.mark.parametrize("before", [[], ["host"], ["doctor"]], ids=["dra", "group", "argument"])
+@pytest.mark.parametrize("url", URLS.values(), ids=URLS)
+def test_an_address_in_place_of_a_command_is_not_repeated(before, url):
+    result = dra(*before, url, "one", "too", "many", "--kubeconfig=/dev/null")
+    assert result.status == 2
+    assert SECRET not in result.err
