@@ -9,7 +9,7 @@ from dra_core.claims.configuration import read
 from dra_core.claims.parameter_shapes import Shape
 from dra_core.model.claims import Claim, ClaimTemplate
 from dra_core.model.requests import DeviceClass
-from dra_core.wire import AnyObject
+from dra_core.wire import AnyObject, opaque_data
 
 
 def problems(item: AnyObject, shapes: Mapping[str, Shape]) -> Iterator[tuple[str, str]]:
@@ -25,6 +25,8 @@ def problems(item: AnyObject, shapes: Mapping[str, Shape]) -> Iterator[tuple[str
     for index, config in enumerate(configs):
         opaque = config.opaque
         if opaque is None or opaque.driver not in shapes:
+            continue
+        if opaque_data.is_omitted(opaque.parameters):
             continue
         try:
             read(shapes[opaque.driver], opaque.parameters)

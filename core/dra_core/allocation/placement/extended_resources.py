@@ -127,7 +127,7 @@ def dropped_name(
     ResourceClaimTemplate to use instead. Otherwise the result is None unless a likely class exists.
     """
     # Prefer a class that was applied with this extendedResourceName to one with a similar name.
-    applied = [name for name, item in classes.items() if _applied_name(item) == resource]
+    applied = [name for name, item in classes.items() if applied_name(wire.write(item)) == resource]
     short_name = resource.rpartition("/")[2]
     names = (short_name, f"host-{short_name}", f"{short_name}.{resource.partition('/')[0]}")
     similar = [n for n in names if n in classes and not classes[n].spec.extended_resource_name]
@@ -171,9 +171,9 @@ def dropped_name(
     )
 
 
-def _applied_name(device_class: DeviceClass) -> object:
+def applied_name(device_class: JSON) -> object:
     """Returns the ``extendedResourceName`` that ``kubectl apply`` last sent, or None."""
-    annotations = wire.write(device_class)["metadata"].get("annotations") or {}
+    annotations = device_class["metadata"].get("annotations") or {}
     try:
         sent = json.loads(annotations["kubectl.kubernetes.io/last-applied-configuration"])
         return sent["spec"]["extendedResourceName"]
