@@ -11,6 +11,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+import structlog
+
 from dra_core.claims import exclusivity
 from dra_core.claims.exclusivity import Hardware, Use
 from dra_core.errors import DeviceInUse, listed
@@ -21,6 +23,8 @@ from dra_core.names import ClaimUID, PoolName
 
 #: Returns the hardware of a device, or None if it is not known. Must not block.
 FindHardware = Callable[[DeviceId], Hardware | None]
+
+_log = structlog.get_logger(__name__)
 
 _RETRY: Final = "the kubelet will retry"
 
@@ -92,21 +96,22 @@ class DeviceReservations:
         with self._lock:
             existing = self._reservations.get(uid)
             if existing is None:
-                self._check_unknown(uid)
+                self._check_unknown(uid, reservation)
             new_uses = [
                 use
                 for use in self._uses(reservation)
                 if not (existing and existing.has(use.result.device_id))
             ]
-            self._check(uid, new_uses, discovered=discovered)
+            self._check(uid, reservation, new_uses, discovered=discovered)
             self._set(uid, reservation)
             return existing is None
 
     def check(self, uid: ClaimUID, *, discovered: bool) -> None:
         """Raises DeviceInUse if other claims use the hardware that this one has reserved."""
         with self._lock:
-            self._check_unknown(uid)
-            self._check(uid, self._uses(self._reservations[uid]), discovered=discovered)
+            reservation = self._reservations[uid]
+            self._check_unknown(uid, reservation)
+            self._check(uid, reservation, self._uses(reservation), discovered=discovered)
 
     def get(self, uid: ClaimUID) -> Reservation | None:
         with self._lock:
@@ -184,16 +189,18 @@ class DeviceReservations:
                 for device in reservation.pod_interfaces
             }
 
-    def _check_unknown(self, uid: ClaimUID) -> None:
+    def _check_unknown(self, uid: ClaimUID, reservation: Reservation) -> None:
         """Raise DeviceInUse while the devices of another claim are unknown."""
         for unknown in self._with_unknown_devices - {uid}:
             raise DeviceInUse(
-                f"the checkpoint of claim {self._reservations[unknown].claim} is damaged; "
+                f"the checkpoint of claim {self._name_for(reservation, unknown)} is damaged; "
                 "no new claim can be prepared until the driver learns that claim's devices from "
                 f"the API server; {_RETRY}"
             )
 
-    def _check(self, uid: ClaimUID, wanted: Sequence[Use], *, discovered: bool) -> None:
+    def _check(
+        self, uid: ClaimUID, reservation: Reservation, wanted: Sequence[Use], *, discovered: bool
+    ) -> None:
         for pool in dict.fromkeys(use.result.pool for use in wanted):
             wanted_uses = [use for use in wanted if use.result.pool == pool]
             others = self._possible_conflicts(uid, wanted_uses, pool)
@@ -208,14 +215,27 @@ class DeviceReservations:
                 until = "that claim is" if len(conflict.holders) == 1 else "those claims are"
                 holder_uids = [
                     other
-                    for other, reservation in self._reservations.items()
-                    if reservation.claim in conflict.holders
+                    for other, held in self._reservations.items()
+                    if held.claim in conflict.holders
                 ]
+                _log.info(
+                    "device is reserved by other claims",
+                    claim=reservation.claim,
+                    device=conflict.device,
+                    holders=listed(conflict.holders),
+                )
+                holders = (self._name_for(reservation, other) for other in holder_uids)
                 raise ReservedByOthers(
                     f"device {conflict.device} {conflict.problem} on this node by claim "
-                    f"{listed(conflict.holders)}, until {until} unprepared; {_RETRY}",
+                    f"{listed(holders)}, until {until} unprepared; {_RETRY}",
                     holder_uids,
                 )
+
+    def _name_for(self, reader: Reservation, other: ClaimUID) -> str:
+        """Names another claim in an error, which the kubelet shows to the reader's namespace."""
+        name = self._reservations[other].claim
+        namespace, _, _ = reader.claim.partition("/")
+        return name if name.startswith(f"{namespace}/") else f"with UID {other}"
 
     def _possible_conflicts(
         self, uid: ClaimUID, wanted: Sequence[Use], pool: PoolName

@@ -302,8 +302,9 @@ def test_a_device_is_withheld_while_a_pod_has_it_from_a_removed_plugin(moving):
     assert moving.names() == ["fuse"]
     assert problems["set z"].startswith("withheld, because pod home/zigbee still has")
     assert problems["set fuse"].startswith("pod ci/build still has devic.es/fuse")
-    with pytest.raises(PreparationFailed, match="home/zigbee"):
+    with pytest.raises(PreparationFailed, match="another pod still has") as raised:
         moving.prepared("z")
+    assert "zigbee" not in str(raised.value), "the kubelet shows it in another namespace"
     moving.users = {}
     assert (moving.names(), moving.pool().problems) == (["fuse", "z"], {})
 
