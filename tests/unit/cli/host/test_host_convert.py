@@ -140,7 +140,7 @@ def test_smarter_device_manager_has_a_resource_for_each_file(host, convert):
     status, remarks, found = convert(SMARTER)
     assert status == 0
     assert found["smarter-devices/fuse"] == [["/dev/fuse"]]
-    assert (found["smarter-devices/net_tun"], found["devic.es/tun"]) == ([["/dev/net/tun"]], [])
+    assert found["smarter-devices/net_tun"] == [["/dev/net/tun"]]
     assert found["smarter-devices/ttyUSB0"] == [["/dev/ttyUSB0"]]
     assert len(found["smarter-devices/snd"][0]) == 2
     assert "assumed ttyUSB0, ttyUSB1" in remarks

@@ -369,7 +369,7 @@ SIMULATIONS = {
         FULL,
         [workload(name="b"), workload(strategy=RECREATE)],
         1,
-        ["b: 1 of 1", "app: 0 of 1", "reach the scheduler first"],
+        ["b may not run", "app: 0 of 1", "reach the scheduler first"],
     ),
     "the new pod counts in the score": (
         [
