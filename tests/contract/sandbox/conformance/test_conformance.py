@@ -22,7 +22,7 @@ from dra_testing.sample_drivers import planted_bugs
 from testcluster import build
 from testcluster.polling import wait_for
 from testcluster.progress import Progress
-from testcluster.repository import REPOSITORY
+from testcluster.repository import REPOSITORY, TEST_DATA
 
 DRIVER = sys.executable, "-m", "dra_driver"
 PUBLISHER = *DRIVER, "--profile=ports", "--no-node", "--no-leader-election"
@@ -260,14 +260,19 @@ def test_wrong_arguments_are_named(arguments, error):
     [
         pytest.param(["net"], [], marks=pytest.mark.slow, id="net"),
         *(
-            pytest.param(profile, flags, marks=pytest.mark.large, id="-".join(profile))
+            pytest.param(
+                profile,
+                flags,
+                marks=pytest.mark.large,
+                id="-".join(profile).replace(str(TEST_DATA), ""),
+            )
             for profile, flags in [
                 (["gpu"], []),
                 (["cpu", "--option=topology=2x4"], []),
                 (["gpu", "--option=shared=yes", "--option=metadata=yes"], []),
                 (["gpu", "--option=partitions=2", "--option=status=yes"], []),
                 (["cpu", "--option=topology=2x4", "--option=devices=cpu"], []),
-                (["host"], []),
+                (["host", f"--option=sets={TEST_DATA}/host/built-in-sets.yaml"], []),
                 (
                     ["ports"],
                     [f"--controller={shlex.join(PUBLISHER)}"],

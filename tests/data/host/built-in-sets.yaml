@@ -1,0 +1,3 @@
+sets:
+  fuse: {enabled: true}
+  tun: {enabled: true}
