@@ -19,6 +19,7 @@ from dra_driver.profiles.host import sets
 from dra_driver.publishing.rules import features
 from dra_driver.publishing.rules.pool_validator import PoolValidator
 from dra_testing.host.host_driver import DRIVER, NODE, Host
+from dra_testing.host.host_node import Node
 from dra_testing.host.host_tree import HostTree
 
 MISC = "/devices/virtual/misc"
@@ -299,7 +300,7 @@ def test_gpus_of_two_specs_in_a_folder_are_withheld_as_runtimes_refuse_them(gpus
         ("a.yaml", "kind: {"),
         ("a.json", "[]"),
         ("a.json", "{"),
-        ("a.yaml", "{kind: nvidia.com/gpu, devices: [{name: 0}]}"),
+        ("a.yaml", "{kind: nvidia.com/gpu, devices: [{name: [0]}]}"),
         ("a.json", '{"kind": "nvidia.com/gpu", "devices": [{"name": "0", "containerEdits": 1}]}'),
     ],
 )
@@ -313,6 +314,29 @@ def test_a_damaged_cdi_spec_is_reported_and_affects_no_other(
     problem = pool.problems[f"CDI spec {gpus.cdi / name}"]
     assert problem.startswith("not valid: ")
     assert problem.endswith("; generate the file again, or remove it")
+
+
+@pytest.mark.parametrize(
+    ("kind", "name"),
+    [
+        pytest.param("example.com/npu", "0", id="a number as the name"),
+        pytest.param("example.com/npu", "1.10", id="a float as the name"),
+        pytest.param("example.com/npu", "no", id="a boolean as the name"),
+        pytest.param("example.com/npu.v2", "a", id="a dot in the class"),
+    ],
+)
+def test_a_handwritten_cdi_spec_is_read_as_a_runtime_does(tmp_path, kind: str, name: str) -> None:
+    node = Node(tmp_path, {"s": {"cdi": f"{kind}=*"}})
+    node.specs.mkdir()
+    device = f"{{name: {name}, containerEdits: {{env: [A=1]}}}}"
+    (node.specs / "a.yaml").write_text(f"{{cdiVersion: 0.6.0, kind: {kind}, devices: [{device}]}}")
+    node.see()
+    (offered,) = node.taints()
+
+    node.run("a", offered)
+
+    (prepared,) = node.controller.preparer.ensure_prepared(node.claims["a"])
+    assert f"{kind}={name}" in prepared.cdi_devices
 
 
 def test_gpus_that_a_device_plugin_offers_are_withheld(gpus: Host) -> None:
