@@ -209,9 +209,10 @@ def test_adapters_that_return_in_the_other_order_evict_their_pods(node, lines):
         node.reports(f"device {device} of claim default/{name}: the number of /dev/ttyUSB")
         until("a new container is right", lambda n=name: node.restart(n) and node.line(n) == n)
     node.end(first)
-    node.publishes(lines[first])
+    until("what the second pod can open is withheld", lambda: lines[first] not in node.taints())
     assert node.taints()[lines[second]] == REUSED
     node.end(second)
+    node.publishes(lines[first])
     node.publishes(lines[second])
     node.unplug(first, second)
 
