@@ -1,5 +1,6 @@
 """What shows that an unprepare has failed: an Event, and taints on what the claim keeps."""
 
+import shutil
 from dataclasses import replace
 
 import pytest
@@ -122,6 +123,19 @@ def test_a_claim_without_a_checkpoint_is_retried_once_it_has_ended(driver):
 
     until(lambda: not driver.holders())
     assert driver.vendor.calls == ["unprepare a"]
+
+
+def test_a_reinstalled_kubelet_frees_no_device_whose_unprepare_fails(driver):
+    fail_to_unprepare(driver)
+    driver.stop()
+    shutil.rmtree(driver.checkpoint("a").parent)
+    del driver.server.claims["a"]
+
+    driver.start()
+
+    until(lambda: tainted(driver) == {"gpu-0"})
+    driver.vendor.failing = set()
+    until(lambda: not driver.holders())
 
 
 def test_on_a_full_disk_the_device_is_tainted_and_no_container_starts(driver, monkeypatch):
