@@ -241,6 +241,9 @@ class Code(enum.StrEnum):
     POD_RUNNING = "pod-running"
     #: The kubelet reports a device of the pod as Unhealthy.
     DEVICE_UNHEALTHY = "device-unhealthy"
+    #: A drain evicts the pod at its deadline, unless the pod has finished by then.
+    #: Fix: save the pod's work before that time, or ask an administrator to move the deadline.
+    DRAIN_DEADLINE = "drain-deadline"
     #: The pod has a device that none of its containers gets.
     #: Fix: name the claim in `resources.claims` of a container.
     DEVICE_UNUSED = "device-unused"

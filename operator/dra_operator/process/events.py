@@ -46,10 +46,10 @@ class KubeEventRecorder:
         #: When each Event was recorded, by UID, reason and note; the oldest come first.
         self._recorded: dict[tuple[str, str, str], float] = {}
 
-    def record(self, subject: Subject, kind: str, reason: str, note: str) -> None:
+    def record(self, subject: Subject, kind: str, reason: str, note: str) -> bool:
         identity = (subject.uid, reason, note)
         if not self._is_due(identity):
-            return
+            return True
         reference = self._reference(subject)
         event = self._source.new_event(reference, kind, reason, note, name=subject.name)
         try:
@@ -59,6 +59,8 @@ class KubeEventRecorder:
                 self._recorded.pop(identity, None)
             log = _log.debug if _is_namespace_deleted(error) else _log.warning
             log("failed to record event", object=str(subject), reason=reason, error=str(error))
+            return False
+        return True
 
     def _is_due(self, event: tuple[str, str, str]) -> bool:
         """Returns whether the Event was not recorded recently, and if so, notes it as recorded."""

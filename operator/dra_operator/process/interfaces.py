@@ -76,8 +76,11 @@ Subject = Pod | ClaimInUse | ClaimReference | TaintSource | OwnObject
 class EventRecorder(Protocol):
     """Writes Events. Errors are logged, not raised."""
 
-    def record(self, subject: Subject, kind: str, reason: str, note: str) -> None:
-        """Create an Event about an object. ``kind`` is ``Normal`` or ``Warning``."""
+    def record(self, subject: Subject, kind: str, reason: str, note: str) -> bool:
+        """Create an Event about an object. ``kind`` is ``Normal`` or ``Warning``.
+
+        Returns False if that has failed.
+        """
 
 
 class ProbeApi(Protocol):
@@ -113,10 +116,10 @@ class RuleStatusApi(Protocol):
 
 
 #: Runs a function in another thread; tests run it immediately.
-Submit = Callable[[Callable[[], None]], None]
+Submit = Callable[[Callable[[], object]], None]
 
 
-def run_now(work: Callable[[], None]) -> None:
+def run_now(work: Callable[[], object]) -> None:
     work()
 
 

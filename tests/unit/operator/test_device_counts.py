@@ -13,6 +13,7 @@ import pytest
 
 from dra_core.cluster.inventory import list_devices
 from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.cluster.totals import totals
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.model.devices import REMOVED_ATTRIBUTE, DeviceId
 from dra_core.wire.codec import Record
@@ -45,8 +46,8 @@ class DeviceCounts(device_counts.DeviceCounts):
             self.store.remove(plural, uids)
 
 
-def states(registry: Metrics) -> dict[tuple[str, str], int]:
-    found = re.findall(r'_devices{driver="(.*)",state="(\w+)"} ([1-9]\d*)', registry.text())
+def states(registry: Metrics, of: str = "devices") -> dict[tuple[str, str], int]:
+    found = re.findall(of + r'{driver="(.*)",state="(\w+)"} ([1-9]\d*)', registry.text())
     return {(driver, state): int(count) for driver, state, count in found}
 
 
@@ -181,7 +182,7 @@ def test_devices_that_can_be_allocated_count_as_free() -> None:
         counts.change(item["metadata"]["name"], item)
     counts.change("claim", a_claim(0))
     counts.report(export=True)
-    found = re.findall(r'state="(\w+)"} ([1-9])', registry.text())
+    found = re.findall(r'_devices{.*state="(\w+)"} ([1-9])', registry.text())
     assert dict(found) == {"used": "1", "blocked": "1", "free": "2"}
 
 
@@ -214,6 +215,9 @@ def test_the_counts_follow_dra_devices_through_any_changes() -> None:
             snapshot.add(present.values())
             listed = Counter((d.published.id.driver, d.state.value) for d in list_devices(snapshot))
             assert states(registry) == listed, seed
+            by_driver = totals(list(list_devices(snapshot)), "driver", lambda _: True)
+            cards = {(t.driver, s.value): n for t in by_driver for s, n in t.states.items()}
+            assert states(registry, "cards") == cards, seed
             seen |= {state for _, state in listed}
     assert seen == {"free", "shared", "used", "tainted", "maintenance", "blocked"}
 
@@ -282,3 +286,28 @@ def test_a_claim_counts_while_it_waits_for_a_binding_condition(ending: str) -> N
         counts.change("claim", claim)
     counts.report(export=True)
     assert f'claims_awaiting_binding{{driver="{DRIVER}"}} 0.0' in metrics.text()
+
+
+def test_an_idle_card_with_two_partitions_counts_once() -> None:
+    registry = Metrics()
+    counts = DeviceCounts(registry)
+    partitions = a_slice(4)
+    for number, device in enumerate(partitions["spec"]["devices"]):
+        device["attributes"] = {"parentUUID": {"string": f"GPU-{number // 2 + 1}"}}
+    counts.change("slice", partitions)
+    counts.change("claim", a_claim(0))
+    counts.report(export=True)
+    assert states(registry) == {(DRIVER, "used"): 1, (DRIVER, "free"): 3}
+    assert states(registry, "cards") == {(DRIVER, "shared"): 1, (DRIVER, "free"): 1}
+
+
+def test_the_copies_of_a_shared_device_count_as_one_card() -> None:
+    registry = Metrics()
+    counts = DeviceCounts(registry)
+    copies = a_slice(3)
+    for number, device in enumerate(copies["spec"]["devices"]):
+        device["name"] = f"fuse-share-{number + 1}"
+        device["attributes"] = {"set": {"string": "fuse"}, "port": {"string": "fuse"}}
+    counts.change("slice", copies)
+    counts.report(export=True)
+    assert states(registry, "cards") == {(DRIVER, "free"): 1}

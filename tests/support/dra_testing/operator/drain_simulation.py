@@ -193,6 +193,7 @@ class Operator:
     def __init__(self, server: Server) -> None:
         self.server = server
         self.cache, self.errors = ClusterCache(server.now), Mock()
+        self.events = Mock()
         self.known = server.data
         self.is_leader = True
         self.unwatched: dict[str, str] = {}
@@ -210,7 +211,7 @@ class Operator:
                 server,
                 self.store,
                 lambda: self.unwatched,
-                Mock(),
+                self.events,
                 self.errors,
                 server,
                 lambda: self.is_leader,

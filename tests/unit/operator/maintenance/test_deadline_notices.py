@@ -1,0 +1,105 @@
+"""A pod that may finish until a drain's deadline is told so, and ``dra explain`` repeats it."""
+
+import json
+from unittest.mock import Mock
+
+import pytest
+
+from dra_core.control import drain_deadlines
+from dra_core.control.maintenance import TAINT_KEY
+from dra_testing.objects import builders
+from dra_testing.objects.small_clusters import event, node, running
+from dra_testing.operator.drain_simulation import Operator, Server
+from dra_testing.programs.command_line import dra
+
+HOURS = 8 * 3600
+
+
+def cordon(**spec):
+    server = Server(1, HOURS)
+    server.data["spec"] |= {"evict": False, "reason": "new fans", **spec}
+    server.add_device(2, 0)
+    return Operator(server)
+
+
+def change(operator, **spec):
+    data = operator.server.data
+    generation = data["metadata"]["generation"] + 1
+    metadata = data["metadata"] | {"generation": generation, "resourceVersion": f"9{generation}"}
+    operator.server.data = data | {"metadata": metadata, "spec": data["spec"] | spec}
+
+
+def notices(operator):
+    calls = (call.args for call in operator.events.record.mock_calls if call.args)
+    return [(pod.uid, note) for pod, _, reason, note in calls if reason == drain_deadlines.EVENT]
+
+
+def test_each_pod_is_told_the_time_and_the_maintenance_once():
+    operator = cordon()
+    operator.run(300)
+    text = drain_deadlines.notice("m", operator.server.deadline, "new fans")
+    assert sorted(notices(operator)) == [(uid, text) for uid in sorted(operator.server.pods)]
+
+
+def test_the_event_is_renewed_before_it_expires():
+    operator = cordon()
+    operator.run(2000)
+    assert len(notices(operator)) == 4
+
+
+def test_a_pod_that_comes_later_is_told_too():
+    operator = cordon()
+    operator.run(10)
+    operator.server.add_device(1, 0)
+    operator.run(10)
+    assert {uid for uid, _ in notices(operator)} == operator.server.pods.keys()
+
+
+def test_a_failed_event_is_sent_again():
+    operator = cordon()
+    operator.events.record = Mock(side_effect=[False, True, True])
+    operator.run(300)
+    assert len(notices(operator)) == 3
+
+
+@pytest.mark.parametrize("spec", [{"deadline": None}, {"dryRun": True}], ids=["cordon", "dry run"])
+def test_without_a_deadline_that_counts_nothing_is_sent(spec):
+    operator = cordon(**spec)
+    operator.run(10)
+    assert notices(operator) == []
+
+
+@pytest.mark.parametrize("deadline", ["2099-01-01T00:00:00Z", ""], ids=["moved", "removed"])
+def test_a_changed_deadline_is_announced(deadline):
+    operator = cordon()
+    operator.run(10)
+    change(operator, deadline=deadline or None)
+    operator.run(200)
+    later = [drain_deadlines.read(note) for _, note in notices(operator)[2:]]
+    assert later == [("m", deadline)] * 2
+
+
+def explain(*messages, drained="gpu-0"):
+    taint = builders.taint(TAINT_KEY, "NoSchedule", value="fans")
+    items = [*node("n1", 2), *running("train", "n1/gpu-0")]
+    items.append(builders.taint_rule("r", {"device": drained}, taint))
+    for number, message in enumerate(messages):
+        item = event("Pod", "train", drain_deadlines.EVENT, message)
+        item["metadata"]["name"] += str(number)
+        items.append(item | {"eventTime": f"2026-01-01T00:0{number}:00Z"})
+    text = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
+    return dra("explain", "ml/train", "-f", "-", stdin=text).out
+
+
+NOTICE = "DeviceMaintenance fans evicts this pod at 2026-01-01T22:00:00Z unless it has finished"
+
+
+def test_explain_names_the_deadline_of_a_running_pod():
+    first, second, *_ = explain(NOTICE).splitlines()
+    assert first == "pod ml/train runs on n1; a drain evicts it at 2026-01-01T22:00:00Z"
+    assert NOTICE in second
+
+
+def test_explain_forgets_a_deadline_that_is_over():
+    assert "evicts" not in explain(NOTICE, drained="gpu-1")
+    assert "evicts" not in explain(NOTICE, drain_deadlines.withdrawal("fans"))
