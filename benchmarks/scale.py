@@ -7,6 +7,7 @@ selects some of these; docs/benchmarks.md has the method of each.
   selects the clusters.
 * ``changes``: 10,000 pods and claims and 5,000 slices, of which 100 change each second.
 * ``drains``: what it costs to confirm that devices are empty, among 10,000 claims.
+* ``allocations``: a scrape with ``--allocation-metrics``, among 10,000 claims.
 * ``repairs``: cordons, a policy with a full history, and a change of leader, among 500 nodes.
 * ``mig``: the same with dynamic MIG.
 """
@@ -31,6 +32,7 @@ ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
 sys.path.append(str(ROOT / "benchmarks"))
 
+import scale_allocations  # noqa: E402
 import scale_drains  # noqa: E402
 import scale_repairs  # noqa: E402
 import scale_start  # noqa: E402
@@ -204,6 +206,24 @@ def drains_part(progress: Progress) -> list[list[str]]:
     return []
 
 
+def allocations_part(progress: Progress) -> list[list[str]]:
+    lines = []
+    for devices in (1, 8, 32):
+        with (
+            control_plane(progress) as (cluster, requests, folder),
+            progress.step(f"{PODS:,} claims with {devices} devices each"),
+        ):
+            scale_allocations.allocate(requests, PODS, devices)
+            seconds, without, peak = scale_allocations.measure(cluster, folder)
+        lines += [
+            _figure(f"{devices} devices: a scrape, processor seconds", seconds, 1.0),
+            _figure("  more memory with the series, MiB", peak - without, 30.0),
+            _figure("  peak memory, MiB", peak, _memory_limit()),
+        ]
+    table(f"--allocation-metrics among {PODS:,} claims", ["", "dragoman", "bar", "kept"], lines)
+    return lines
+
+
 def repairs_part(progress: Progress, *, dynamic_mig: bool) -> list[list[str]]:
     with control_plane(progress) as (cluster, requests, folder):
         fleet = GpuFleet(requests, dynamic_mig=dynamic_mig)
@@ -264,6 +284,7 @@ PARTS: dict[str, Callable[[Progress], list[list[str]]]] = {
     "start": start_part,
     "changes": changes_part,
     "drains": drains_part,
+    "allocations": allocations_part,
     "repairs": partial(repairs_part, dynamic_mig=False),
     "mig": partial(repairs_part, dynamic_mig=True),
 }

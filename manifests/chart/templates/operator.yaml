@@ -69,6 +69,9 @@ spec:
             {{- with $values.explainPendingAfter }}
             - --explain-pending-after={{ . }}
             {{- end }}
+            {{- if $values.allocationMetrics }}
+            - --allocation-metrics
+            {{- end }}
             {{- range $driver, $attacher := $values.attachers }}
             - {{ printf "--attacher=%s=%s" $driver $attacher.name | quote }}
             {{- range $key, $value := $attacher.options }}

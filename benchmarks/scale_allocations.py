@@ -1,0 +1,53 @@
+"""What ``--allocation-metrics`` costs a scrape, among many claims."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from scale_repairs import check_log, metric
+
+from dra_testing.objects import builders
+from dra_testing.operator.bulk_objects import DRIVER, GROUP, Requests
+from dra_testing.operator.operator_process import Operator
+from dra_testing.programs import process_figures
+from testcluster.cluster import Cluster
+from testcluster.polling import wait_for
+
+NAMESPACE = "default"
+SCRAPES = 5
+
+
+def allocate(requests: Requests, claims: int, devices: int) -> None:
+    """Create allocated claims, each with its own devices and one pod."""
+
+    def create(number: int) -> None:
+        name = f"train-{number:05}-5d8f7c9b64-x7k2p"
+        path = f"{GROUP}/namespaces/{NAMESPACE}/resourceclaims"
+        claim = builders.claim(f"{name}-gpus-9zq4m", builders.request("r", count=devices))
+        claim["metadata"] = requests.send("POST", path, claim)["metadata"]
+        pool = f"gpu-node-{number // 4:04}.example.com"
+        results = (builders.result(DRIVER, pool, f"gpu-{number % 4}-{n}") for n in range(devices))
+        claim["status"] = builders.allocated(*results, pods={name: f"uid-{number}"})
+        requests.send("PUT", f"{path}/{claim['metadata']['name']}/status", claim)
+
+    requests.each(create, range(claims))
+
+
+def measure(cluster: Cluster, folder: Path) -> tuple[float, float, float]:
+    """Returns the processor seconds of a scrape, and the peak MiB without and with the series."""
+    _, without = _scrape(cluster, folder / "without.log")
+    seconds, with_series = _scrape(cluster, folder / "with.log", "--allocation-metrics")
+    return seconds, without, with_series
+
+
+def _scrape(cluster: Cluster, log: Path, *flags: str) -> tuple[float, float]:
+    with Operator(cluster, log, "--mode=observe", "--no-leader-election", *flags) as operator:
+        wait_for("the operator is ready", lambda: operator.get("/readyz")[0] == 200, 600)
+        if flags:
+            wait_for("the series", lambda: metric(operator, "device_allocated{"), 60)
+        before = process_figures.processor(operator.pid)
+        for _ in range(SCRAPES):
+            operator.get("/metrics")
+        seconds = (process_figures.processor(operator.pid) - before) / SCRAPES
+        check_log(operator)
+        return seconds, process_figures.peak(operator.pid)
