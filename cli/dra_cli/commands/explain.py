@@ -20,7 +20,7 @@ from dra_core.allocation.placement.inter_pod_rules import labels_of, selects
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import ApiForbidden, ApiNotFound, DraError, InvalidValue, counted
-from dra_core.pending import kueue
+from dra_core.pending import kueue, partial_view
 from dra_core.pending.progress import explain_claim
 from dra_core.pending.waiting import explain_one, explain_waiting, explain_workload
 from dra_core.wire import JSON
@@ -136,9 +136,7 @@ def explain(
             namespaces = set(map(namespace_of, objects)) or {scope}
             namespace_to_read = min(namespaces) if len(namespaces) == 1 else ""
             nodes = _nodes_if_running(objects)
-            cluster.from_server(
-                client, snapshot, namespace_to_read, terminal.notice, only_nodes=nodes
-            )
+            _read_cluster(client, snapshot, namespace_to_read, nodes)
         else:
             objects = objects or _workloads_in_files(snapshot)
         # Apply the flags again, now that the snapshot has the cluster's version.
@@ -152,6 +150,8 @@ def explain(
                 results = [_explain(item, snapshot) for item in objects]
                 if not results:
                     results = [_explain_waiting_pods(pods, scope, snapshot)]
+            if partial_view.applies(snapshot):
+                results = list(map(partial_view.without_promises, results))
             if files:
                 results = list(map(_with_places, results))
             named_pods = [workloads.template_of(i) for i in objects if i["kind"] in _WITH_TEMPLATE]
@@ -182,6 +182,22 @@ def _read(
     for text in cluster.unknown_kinds(snapshot):
         terminal.notice(text)
     return None, namespace or ("default" if named else "")
+
+
+def _read_cluster(
+    client: ApiClient, snapshot: ClusterSnapshot, namespace: str, nodes: Sequence[str]
+) -> None:
+    """Reads what the user may. Without the right to see devices, that is only ``namespace``."""
+    try:
+        cluster.from_server(client, snapshot, namespace, terminal.notice, only_nodes=nodes)
+    except ApiForbidden:
+        if not namespace:
+            raise
+        terminal.notice(
+            "not allowed to list all that is needed, so only the objects of namespace "
+            f"{namespace} are explained; the ClusterRole {partial_view.ROLE} shows the devices"
+        )
+        cluster.from_namespace(client, snapshot, namespace, terminal.notice)
 
 
 def _look_up(

@@ -31,6 +31,7 @@ from dra_core.pending import (
     lost_devices,
     not_modelled,
     other_factors,
+    partial_view,
     unoffered_resources,
 )
 from dra_core.pending.binding import explain_binding
@@ -162,12 +163,25 @@ def explain_new_pod(
 def _explain_unscheduled(
     claims: PodClaims, cluster: ClusterSnapshot, *, exists: bool
 ) -> list[Finding]:
-    """Explains a pod without a node: first by quotas, then by nodes and devices."""
+    """Explains a pod without a node, and says what the user could not see."""
+    findings = _obstacles(claims, cluster, exists=exists)
+    if not partial_view.applies(cluster):
+        return findings
+    findings = [item for item in findings if item.code is not Code.SCHEDULER]
+    quote = Finding(Code.SCHEDULER, _quote_scheduler(claims.pod))
+    return [*findings, partial_view.unseen(cluster), quote]
+
+
+def _obstacles(claims: PodClaims, cluster: ClusterSnapshot, *, exists: bool) -> list[Finding]:
+    """Returns what keeps a pod from getting a node: first quotas, then nodes and devices."""
     room = claims.quota_room(cluster, exists=exists)
     if room:
         allowed, refusal = room
         if not allowed:
             return [refusal]
+    if partial_view.lacks_devices(cluster):
+        bindings = (explain_binding(claim, cluster) for claim in claims.allocated)
+        return [*claims.obstacles, *claims.volumes.obstacles, *filter(None, bindings)]
     findings = list(_explain_placement(claims, cluster))
     if not cause_of(findings):
         exceeded = claims.quota_refusal_of_devices(cluster, exists=exists)
@@ -213,6 +227,10 @@ def _explain_placement(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[
     pod = claims.pod
     # First look at the nodes without regard to where the pod's allocated claims are.
     anywhere = claims.context(cluster, anywhere=True)
+    if not anywhere.nodes and not cluster.nodes() and "Node" in cluster.unlisted:
+        yield from claims.obstacles  # without Nodes and slices, no node is known
+        yield from _explain_devices(claims.waiting, anywhere, cluster)
+        return
     if not anywhere.nodes:
         yield from claims.volumes.obstacles
         if not claims.obstacles:
@@ -453,10 +471,16 @@ def explain_claim(
     if waiting:
         text = f"{title} is not allocated; pod {waiting[0]} waits for it"
         pod = cluster.objects["Pod"][namespace, waiting[0]]
-        reasons = (d for d in explain(pod, cluster).details if d.code is not Code.SCHEDULER)
-        return Finding(Code.CLAIM_PENDING, text, {"pods": waiting}, tuple(reasons))
+        reasons = explain(pod, cluster).details
+        if not partial_view.applies(cluster):
+            reasons = tuple(item for item in reasons if item.code is not Code.SCHEDULER)
+        return Finding(Code.CLAIM_PENDING, text, {"pods": waiting}, reasons)
     context = scheduling_context(None, (), cluster.fleet(), cluster.devices, cluster.classes)
-    findings = tuple(_explain_devices([decoded], context, cluster))
+    findings: tuple[Finding, ...] = ()
+    if not partial_view.lacks_devices(cluster):
+        findings = tuple(_explain_devices([decoded], context, cluster))
+    if partial_view.applies(cluster):
+        findings += (partial_view.unseen(cluster),)
     text = f"{title} is not allocated, because no pod uses it"
     return Finding(Code.CLAIM_UNUSED, text, details=findings)
 

@@ -9,7 +9,7 @@ from dra_core.allocation.explaining.shortages import TAKEN
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.errors import counted, listed
-from dra_core.pending import other_factors
+from dra_core.pending import other_factors, partial_view
 from dra_core.pending.progress import explain_new_pod
 from dra_core.wire import JSON
 from dra_core.wire.pods import is_deleting, node_of
@@ -128,7 +128,7 @@ def hanging(workload: JSON, cluster: ClusterSnapshot) -> Finding | None:
         return None
     pods = workloads.pods_of(workload, cluster)
     # The update may still move on while a pod is terminating.
-    if any(map(is_deleting, pods)):
+    if any(map(is_deleting, pods)) or partial_view.lacks_devices(cluster):
         return None
     if workload["kind"] == "StatefulSet":
         return stateful_sets.hanging(workload, pods, cluster)

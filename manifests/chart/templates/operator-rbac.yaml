@@ -72,6 +72,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 {{ include "dragoman.metadata" (list . $name) }}
 {{ include "dragoman.binds" (list . "Role" $name $name) }}
+{{- include "dragoman.objects" (list . (.Files.Get "files/device-viewer.yaml") nil) }}
 {{- /* The policies have the same names in every release, so Helm refuses a second operator. */}}
 {{- $policies := .Files.Get "files/admission.yaml" | replace ":dragoman-operator'" (printf ":%s'" $name) }}
 {{- include "dragoman.objects" (list . ($policies | replace "only with components/operator-deleting" "only with operator.allowPodDeletion") nil) }}

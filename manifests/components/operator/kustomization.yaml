@@ -6,6 +6,7 @@ resources:
   - priorityclass.yaml
   - devicemaintenance.yaml
   - rbac.yaml
+  - device-viewer.yaml
   - admission.yaml
   - deployment.yaml
 labels:
