@@ -156,6 +156,19 @@ def test_a_shared_pool_of_loop_devices_is_offered_with_a_warning(tree, case):
     assert host.prepared(name).device_nodes
 
 
+@pytest.mark.parametrize(
+    ("pattern", "offered"),
+    [
+        pytest.param("/dev/loop*", ["s"], id="in a pool"),
+        pytest.param("/dev/loop2*", [], id="the only loop device"),
+    ],
+)
+def test_a_mounted_partition_of_a_loop_device_leaves_its_pool_offered(tree, pattern, offered):
+    tree.disk(f"{VIRTUAL}/loop2", 7, 16, partitions=1)
+    tree.mount("loop2p1")
+    assert host_with(tree, {"together": [pattern], "shares": 4}).names() == offered
+
+
 @pytest.mark.parametrize("case", [case for case in WITHHELD if "plugin" not in case])
 def test_a_set_can_allow_disks_in_use(tree, case):
     device_set, disk = WITHHELD[case]
