@@ -79,6 +79,15 @@ def test_without_a_choice_the_chart_lists_choices_that_work(values):
         helm.run(None, "template", "dragoman", helm.CHART, "--set", choice)
 
 
+def test_the_nvidia_recipe_works_for_a_first_installation(cluster):
+    scripts = advice.scripts("operate/repair-nvidia.md", "Set it up")
+    for script in scripts:
+        if " dragoman manifests/chart" in script:
+            advice.shell(cluster, script, REGISTRY="registry.example.com")
+    values = json.loads(helm.run(cluster, "get", "values", "dragoman", "--output=json"))
+    assert values["operator"]["repair"]["enabled"]
+
+
 def test_the_rendered_file_means_the_same_to_a_driver_of_0_12_0():
     """That driver takes {} for a mistake, and offers the built-in sets that the file omits."""
     items = render(driver=HOST, sets={"fuse": {}, "tun": ON, "kvm": OFF})
