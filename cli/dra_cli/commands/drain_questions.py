@@ -20,11 +20,12 @@ if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
 
 
-def may_drain(client: ApiClient, devices: Collection[DeviceId]) -> bool:
+def may_drain(client: ApiClient, devices: Collection[DeviceId], *, has_deadline: bool) -> bool:
     """Returns whether to go ahead with evicting the pods of the devices. Raises ApiError."""
     if not devices:
         return True
-    risks = drained_pods.risks(client, devices, of_size=drain_setup.is_interactive())
+    of_size = drain_setup.is_interactive()
+    risks = drained_pods.risks(client, devices, of_size=of_size, has_deadline=has_deadline)
     return is_confirmed("Drain the devices?", risks, ())
 
 

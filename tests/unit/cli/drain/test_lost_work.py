@@ -5,6 +5,7 @@ import contextlib
 import pytest
 
 from dra_cli.commands import drain, drain_setup
+from dra_core.control.maintenance import TAINT_KEY
 from dra_core.repair import device_repair, repair_policy
 from dra_testing.api.fault_proxy import FaultProxy
 from dra_testing.objects.builders import device
@@ -109,6 +110,29 @@ def test_a_drain_of_0_12_0_asks_only_about_the_regions_that_it_lacks(lab, used, 
     lab.store("firmware", item("b0"))
     lab.add_pod("work", used, owner=None)
     assert lab.dra("drain b0 --name=firmware").status == status
+
+
+@pytest.mark.slow(keep=1)
+@pytest.mark.parametrize(
+    ("key", "commands", "status"),
+    [
+        pytest.param(TAINT_KEY, ["drain b0"], 0, id="a drain"),
+        pytest.param(TAINT_KEY, ["repair start b0"], 0, id="a repair"),
+        pytest.param(TAINT_KEY, ["drain b0 --deadline=1h"], 1, id="a deadline"),
+        pytest.param(TAINT_KEY, [f"{COMMANDS[1]} --yes", "drain b0"], 1, id="a stored deadline"),
+        pytest.param("example.com/hot", ["drain b0"], 1, id="another taint"),
+    ],
+)
+def test_a_pod_that_tolerates_the_drain_is_lost_only_at_a_deadline(lab, key, commands, status):
+    add_policy(lab)
+    lab.add_pod("work", "b0", owner=None, tolerated=[key])
+    statuses = [lab.dra(command).status for command in commands]
+    assert statuses[-1] == status
+
+
+def test_the_preview_spares_the_data_of_a_pod_that_tolerates_the_drain(lab):
+    lab.add_pod("work", "b0", tolerated=[TAINT_KEY], **volume())
+    assert "emptyDir" not in lab.run("drain b0 --dry-run=client").out
 
 
 def test_a_policy_that_lets_pods_finish_needs_no_yes(lab):
