@@ -140,6 +140,30 @@ def test_start_has_a_role_of_its_own(cluster):
     assert "403" not in done.err
 
 
+def test_the_role_can_tell_that_a_job_would_fail(cluster, tmp_path):
+    cluster.kubectl("apply", "-k", str(MANIFESTS / "overlays/repair-start"))
+    binding = "--user=careful", "--clusterrole=dra-repair-start"
+    cluster.kubectl("create", "clusterrolebinding", "careful", *binding)
+    publish(cluster, Card("j", 0, 0))
+    create_policy(cluster, "j", "j")
+    team = operator_process.EvictionHarness(cluster, tmp_path)
+    team.pod_with("gpu-0", "train", driver=DRIVER, pool="j")
+    template = {"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "none"}]}}
+    spec = {"backoffLimit": 0, "managedBy": "example.com/nobody", "template": template}
+    body = {"metadata": {"name": "train"}, "spec": spec}
+    job = cluster.api("POST", f"/apis/batch/v1/namespaces/{team.name}/jobs", body)
+    owner = {"apiVersion": "batch/v1", "kind": "Job", "name": "train", "controller": True}
+    metadata = {"ownerReferences": [owner | {"uid": job["metadata"]["uid"]}]}
+    cluster.api("PATCH", f"/api/v1/namespaces/{team.name}/pods/train", {"metadata": metadata})
+    kubeconfig = cluster.kubeconfig_for("careful")
+
+    def refusal():
+        done = dra("repair", "start", "j/gpu-0", "--timeout=1s", f"--kubeconfig={kubeconfig}")
+        return done.status == 1 and done.err
+
+    assert f"Job {team.name}/train would fail for good" in wait_for("the role applies", refusal)
+
+
 def test_kubectl_waits_for_a_repair_and_cannot_change_its_spec(cluster):
     spec = {"policy": "later", "card": {"driver": DRIVER, "pool": "x", "device": "gpu-0"}}
     body = {**device_repair.KIND, "metadata": {"name": "repair-x"}, "spec": spec}
