@@ -58,6 +58,7 @@ CHECKS: Final = (
     Check(published.classes, "DeviceClasses"),
     Check(published.taint_rules, "DeviceTaintRules"),
     Check(unused_device_faults.unhealthy, "unused devices that are unhealthy"),
+    Check(unused_device_faults.not_unprepared, "unused devices whose unprepare fails"),
     Check(unused_device_faults.tainted_by_vendor, "unused devices with a vendor's taint"),
     Check(stopped_drivers.failing_pods, "drivers that do not run", ("Pod",), since=2),
     Check(stopped_drivers.missing_pods, "nodes without a driver's pod", ("Pod", "Node"), since=2),
