@@ -30,6 +30,7 @@ class PortsProfile:
 
     SUMMARY: ClassVar[str] = "simulated network ports, published with --no-node"
     DRIVER_NAME: ClassVar[str] = "ports.example.com"
+    SERIALIZE_CALLS: ClassVar[bool] = False
     OPTIONS: ClassVar[Sequence[api.Option]] = (
         api.Option(
             "count",

@@ -3,6 +3,7 @@
 import contextlib
 import subprocess
 import sys
+from importlib.metadata import distribution
 
 import pytest
 
@@ -430,3 +431,9 @@ def test_a_call_that_was_given_up_does_not_undo_the_work_of_another_instance(dri
 
     assert driver.prepare("a") == ""
     assert driver.vendor.calls == ["prepare a"]
+
+
+def test_the_built_in_profiles_keep_their_concurrency():
+    entries = distribution("dragoman").entry_points.select(group="dragoman.profiles")
+    serialized = {entry.name: getattr(entry.load(), "SERIALIZE_CALLS", True) for entry in entries}
+    assert serialized == dict.fromkeys(("cpu", "fabric", "gpu", "host", "net", "ports"), False)
