@@ -102,11 +102,20 @@ def test_what_is_not_selected_as_a_card_stays_with_its_driver(selector):
 def test_disks_and_ports_behind_the_address_stay_separate():
     cluster = TwoDrivers("plain")
     (card,) = cluster.cards
-    for name, kernel_driver in {"disk": "sd", "tty": "serial"}.items():
+    kernel_drivers = {"disk": "sd", "tape": "st", "tty": "serial", "console": "uartlite"}
+    for name, kernel_driver in kernel_drivers.items():
         cluster.twins.append(device(name, {ADDRESS: card.address, "driver": kernel_driver}))
     cluster.admin_drain("m", card)
     cluster.run(8)
     assert cluster.tainted_twins() == {"render-0"}
+
+
+def test_an_address_that_is_no_card_of_the_named_driver_selects_nothing():
+    cluster = TwoDrivers("plain")
+    cluster.admin_drain("m", driver=HOST, node="node", pciAddress=cluster.cards[0].address)
+    cluster.run(8)
+    assert cluster.phase() == "Pending"
+    assert cluster.tainted_devices() == set()
 
 
 @pytest.mark.parametrize("missing", ["card", "twin"])
@@ -194,6 +203,14 @@ def test_a_dry_run_does_not_repair_a_card_that_is_in_use_through_its_twin():
     name = cluster.request(cluster.cards[0], ignoreDryRun=True)
     cluster.run(10)
     assert cluster.records[name]["status"]["phase"] == "Refused"
+
+
+def test_a_fault_that_the_twin_reports_first_is_repaired_as_that_of_the_card():
+    cluster = TwoDrivers("plain", "plain", devices=None, maxUnavailable=2, test=None)
+    cluster.fail(cluster.cards[0])
+    cluster.twins[0]["taints"] = [cluster.cards[0].taint | {"timeAdded": "2025-01-01T00:00:00Z"}]
+    cluster.run(15, never_ends)
+    assert [repair["device"] for repair in cluster.status["repairs"]] == ["gpu-0"]
 
 
 def test_a_share_of_the_cards_counts_each_card_once():
