@@ -124,6 +124,15 @@ def test_a_repeated_drain_of_0_12_0_is_completed_with_its_options(lab):
     assert lab.devices() == {}
 
 
+def test_the_advice_for_one_board_of_a_completed_drain_spares_the_other_board(lab):
+    lab.store("firmware", item("b0"), item("b1"))
+    lab.run("drain b0 b1 --name=firmware")
+    (advice,) = (line for line in lab.dra("undrain b0").err.splitlines() if "run: " in line)
+    assert "together with n1/b0-r0, n1/b0-r1;" in advice
+    lab.run(advice.partition("run: dra ")[2])
+    assert lab.out_of_service() == B1
+
+
 @pytest.mark.slow
 def test_more_regions_than_a_maintenance_has_items(lab):
     lab.publish(*board("b0", regions=[f"r{number}" for number in range(200)]), *board("b1"))
