@@ -84,7 +84,7 @@ spec:
                       uuid:
                         description: >-
                           The UUID of a physical card. It selects the card and all its partitions, even if their device names
-                          change.
+                          change, and the devices that other drivers publish at its PCI address.
                         type: string
                         nullable: true
                         minLength: 1
