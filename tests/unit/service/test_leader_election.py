@@ -42,7 +42,8 @@ class Server(LeaseClient):
         if (last.version if last else None) != (self.lease.version if self.lease else None):
             raise ApiConflict("409")
         version = str(next(self._versions))
-        self.lease = LeaseRecord(holder, f"{self.seconds}+{seconds}", version)
+        uid = last.uid if last else version
+        self.lease = LeaseRecord(holder, f"{self.seconds}+{seconds}", version, uid=uid)
         if self.loses_answers:
             raise ApiUnavailable("no answer")
         return self.lease
@@ -88,6 +89,12 @@ def run(server: Server, seconds: float, *instances: Instance) -> None:
             assert pause == 2.0
         server.seconds += 2.0
         assert sum(instance.is_leader for instance in instances) <= 1
+
+
+def restore_without_holder(server: Server) -> None:
+    """Creates the Lease of the chart anew, as Helm or Argo CD does after a deletion."""
+    version = str(next(server._versions))
+    server.lease = LeaseRecord("", "", version, uid=version)
 
 
 def test_the_first_instance_becomes_and_stays_the_leader(
@@ -202,11 +209,13 @@ def test_the_leader_keeps_its_term_after_a_lost_answer(server, a, b) -> None:
 def test_delays_lost_answers_and_deletions_never_give_two_leaders(server, a, b, seed) -> None:
     rng = random.Random(seed)
     run(server, 4, a, b)
-    for number in range(300):
+    for _ in range(300):
         server.delay = rng.choice([0.0, 0.0, 1.0, 4.0])
         server.loses_answers = rng.random() < 0.2
-        if number % 60 == 10:
+        if rng.random() < 0.2:
             server.lease = None
+        if server.lease is None and rng.random() < 0.1:
+            restore_without_holder(server)
         rng.choice([a, b]).election.renew()
         assert not (a.is_leader and b.is_leader)
         server.seconds += rng.choice([0.0, 2.0])
@@ -247,6 +256,31 @@ def test_a_deleted_lease_of_a_suspended_leader_is_taken_once_it_has_expired(serv
     assert not b.is_leader
     run(server, 4, b)
     assert [a.is_leader, b.is_leader] == [False, True]
+
+
+def test_a_lease_that_is_deleted_twice_between_two_reads_gives_one_leader(server, a, b):
+    run(server, 20, a, b)
+    server.lease = None
+    b.election.renew()
+    run(server, 20, a)
+    server.lease = None
+    b.election.renew()
+    assert [a.is_leader, b.is_leader] == [True, False]
+
+
+def test_a_lease_that_is_restored_without_a_holder_gives_one_leader(server, a, b):
+    run(server, 20, a, b)
+    restore_without_holder(server)
+    b.election.renew()
+    assert [a.is_leader, b.is_leader] == [True, False]
+    run(server, 14, a, b)
+    assert [a.is_leader, b.is_leader] == [False, True]
+
+
+def test_the_lease_of_a_new_installation_is_acquired_immediately(server, a):
+    restore_without_holder(server)
+    a.election.renew()
+    assert a.is_leader
 
 
 def test_nobody_takes_over_before_the_expiry_that_the_leader_knows(server: Server) -> None:
