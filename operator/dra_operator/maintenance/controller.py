@@ -26,6 +26,8 @@ NAME: Final = "maintenance"
 _REQUESTS: Final = 32
 #: Seconds after which an instance that may not write asks again.
 _STANDBY_PAUSE: Final = 1.0
+#: Seconds between the steps that tell the pods of a deleted maintenance.
+_WITHDRAWAL_PAUSE: Final = 1.0
 
 #: Something that a maintenance depends on, such as ("node", "node-1") or ("pool", "fabric").
 _Topic = tuple[str, str]
@@ -63,18 +65,24 @@ class MaintenanceController:
     def _reconcile(self, uid: str) -> Again:
         with self._store.lock:
             stored = self._store.maintenances.by_uid.get(uid)
-            if stored is None or is_deleting(stored.data):
-                return Again.on_change()
-            if uid not in self._drains:
+            if stored and uid not in self._drains:
                 wake = partial(self._queue.add, NAME, [uid])
                 self._drains[uid] = Drain(self._dependencies, self._running, wake)
-            drain = self._drains[uid]
+            drain = self._drains.get(uid)
+        if drain is None:
+            return Again.on_change()
         if not self._dependencies.may_write():
             return Again.now()
-        return Again.after(drain.step(stored.data))
+        if stored and not is_deleting(stored.data):
+            return Again.after(drain.step(stored.data))
+        if drain.notices.withdraw():
+            return Again.after(_WITHDRAWAL_PAUSE)
+        with self._store.lock:
+            del self._drains[uid]
+        return Again.on_change()
 
     def _maintenance_changed(self, change: Change) -> None:
-        """Update the index of topics, and queue the maintenance or forget a deleted one."""
+        """Update the index of topics, and queue the maintenance."""
         if isinstance(change.before, CustomObject):
             for topic in _interests(change.before):
                 discard(self._by_topic, topic, change.uid)
@@ -82,8 +90,10 @@ class MaintenanceController:
             for topic in _interests(change.item):
                 self._by_topic.setdefault(topic, set()).add(change.uid)
             self._queue.add(NAME, [change.uid])
-        else:  # the maintenance is deleted, and Kubernetes deletes its rules
-            self._drains.pop(change.uid, None)
+        elif change.uid in self._drains:
+            # Kubernetes deletes the rules of a deleted maintenance, but its pods need to be told.
+            self._queue.add(NAME, [change.uid])
+        else:
             self._queue.discard(NAME, change.uid)
 
     def _changed(self, change: Change) -> None:

@@ -9,7 +9,7 @@ from typing import Final
 
 import structlog
 
-from dra_core.control import maintenance
+from dra_core.control import drain_deadlines, maintenance
 from dra_core.errors import ApiError, ApiNotFound
 from dra_core.model.claims import ClaimReference
 from dra_core.model.reduced import ClaimInUse, Pod
@@ -48,7 +48,8 @@ class KubeEventRecorder:
 
     def record(self, subject: Subject, kind: str, reason: str, note: str) -> bool:
         identity = (subject.uid, reason, note)
-        if not self._is_due(identity):
+        # A pod's last notice of a deadline is the one that counts, so none may be dropped.
+        if reason != drain_deadlines.EVENT and not self._is_due(identity):
             return True
         reference = self._reference(subject)
         event = self._source.new_event(reference, kind, reason, note, name=subject.name)

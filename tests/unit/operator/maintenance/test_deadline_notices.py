@@ -7,6 +7,9 @@ import pytest
 
 from dra_core.control import drain_deadlines
 from dra_core.control.maintenance import TAINT_KEY
+from dra_core.model.reduced import Pod
+from dra_operator.process.events import KubeEventRecorder
+from dra_operator.process.resources import MAINTENANCES
 from dra_testing.objects import builders
 from dra_testing.objects.small_clusters import event, node, running
 from dra_testing.operator.drain_simulation import Operator, Server
@@ -79,10 +82,65 @@ def test_a_changed_deadline_is_announced(deadline):
     assert later == [("m", deadline)] * 2
 
 
-def explain(*messages, drained="gpu-0"):
+def withdrawn(operator):
+    return sorted(uid for uid, note in notices(operator) if note == drain_deadlines.withdrawal("m"))
+
+
+def undrain(operator):
+    operator.store.remove(MAINTENANCES, [operator.server.data["metadata"]["uid"]])
+
+
+def test_an_undrain_withdraws_the_notices_once():
+    operator = cordon()
+    operator.run(10)
+    undrain(operator)
+    operator.run(2000)
+    assert withdrawn(operator) == sorted(operator.server.pods)
+
+
+def test_an_undrain_of_a_cordon_without_a_deadline_sends_nothing():
+    operator = cordon(deadline=None)
+    operator.run(10)
+    undrain(operator)
+    operator.run(10)
+    assert notices(operator) == []
+
+
+def test_a_successor_with_the_same_name_keeps_its_notices():
+    operator = cordon()
+    operator.run(10)
+    undrain(operator)
+    data = operator.server.data
+    successor = data | {"metadata": data["metadata"] | {"uid": "successor"}}
+    operator.store.handle(MAINTENANCES, None, successor)
+    operator.run(1)
+    assert withdrawn(operator) == []
+
+
+def test_the_pods_of_a_device_that_leaves_the_drain_are_told():
+    operator = cordon()
+    operator.run(10)
+    change(operator, devices=[{"driver": "other.example.com", "pool": "other"}])
+    operator.run(1)
+    assert withdrawn(operator) == sorted(operator.server.pods)
+
+
+def test_a_deadline_that_is_moved_back_is_announced_again():
+    api = Mock()
+    events = KubeEventRecorder(api, lambda _: None, "operator-1", "Evict")
+    for note in ("at 8", "at 9", "at 8"):
+        events.record(Pod("ml", "train", "uid"), "Warning", drain_deadlines.EVENT, note)
+    assert api.request.call_count == 3
+
+
+def explain(*messages, drained="gpu-0", prepare_error=""):
     taint = builders.taint(TAINT_KEY, "NoSchedule", value="fans")
     items = [*node("n1", 2), *running("train", "n1/gpu-0")]
     items.append(builders.taint_rule("r", {"device": drained}, taint))
+    if prepare_error:
+        next(item for item in items if item["kind"] == "Pod")["status"]["phase"] = "Pending"
+        failure = event("Pod", "train", "FailedPrepareDynamicResources", prepare_error)
+        items.append(failure | {"lastTimestamp": "2025-12-31T23:59:00Z"})
     for number, message in enumerate(messages):
         item = event("Pod", "train", drain_deadlines.EVENT, message)
         item["metadata"]["name"] += str(number)
@@ -98,6 +156,12 @@ def test_explain_names_the_deadline_of_a_running_pod():
     first, second, *_ = explain(NOTICE).splitlines()
     assert first == "pod ml/train runs on n1; a drain evicts it at 2026-01-01T22:00:00Z"
     assert NOTICE in second
+
+
+def test_a_notice_does_not_hide_why_a_pod_cannot_start():
+    first, details = explain(NOTICE, prepare_error="no firmware").split("\n", 1)
+    assert first == "pod ml/train is on n1, but its devices are not prepared: no firmware"
+    assert NOTICE in details
 
 
 def test_explain_forgets_a_deadline_that_is_over():
