@@ -135,8 +135,8 @@ class Code(enum.StrEnum):
     #: Something that `dra` does not model applies to this pod, so the answer may be wrong.
     #: Fix: check what `topic` in the facts names.
     NOT_MODELLED = "not-modelled"
-    #: Objects that could keep this pod from being created were not read.
-    #: Fix: apply the role `dra-explain` again, or take a new snapshot.
+    #: Objects that could keep this pod from being created or scheduled were not read.
+    #: Fix: ask for a role that reads them, or take a new snapshot.
     NOT_CHECKED = "not-checked"
     #: The pod's anti-affinity allows one replica in a place, and each place with devices has one.
     #: Fix: use fewer replicas, or make the rule preferred.

@@ -100,7 +100,8 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -
         if obstacles:
             text += f", and it would not fit then either: {cause_of(obstacles)}"
         queued = kueue.admission(pod, cluster)
-        return Finding(Code.POD_GATED, text, {"gates": gates}, (*queued, *obstacles))
+        unseen = [partial_view.unseen(cluster)] if partial_view.applies(cluster) else []
+        return Finding(Code.POD_GATED, text, {"gates": gates}, (*queued, *obstacles, *unseen))
     cause = cause_of(details)
     text = f"{name} is pending: {cause}" if cause else f"{name} is pending"
     return Finding(Code.POD_PENDING, text, details=tuple(details), summary=cause)
@@ -168,8 +169,11 @@ def _explain_unscheduled(
     if not partial_view.applies(cluster):
         return findings
     findings = [item for item in findings if item.code is not Code.SCHEDULER]
-    quote = Finding(Code.SCHEDULER, _quote_scheduler(claims.pod))
-    return [*findings, partial_view.unseen(cluster), quote]
+    findings.append(partial_view.unseen(cluster))
+    quote = _quote_scheduler(claims.pod)
+    if not any(quote in item.text for item in findings):
+        findings.append(Finding(Code.SCHEDULER, quote))
+    return findings
 
 
 def _obstacles(claims: PodClaims, cluster: ClusterSnapshot, *, exists: bool) -> list[Finding]:

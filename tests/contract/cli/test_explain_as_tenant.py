@@ -1,10 +1,14 @@
 """``dra explain`` for users who may read only their namespace, and the page on teams."""
 
 import contextlib
+import json
 import re
 
 import pytest
 
+from dra_core.allocation.reasons import Code, Finding
+from dra_core.cluster.snapshot import HEADER
+from dra_core.pending import partial_view
 from dra_testing.api.fault_proxy import FaultProxy
 from dra_testing.e2e import advice
 from dra_testing.objects import builders
@@ -128,6 +132,43 @@ def test_without_the_role_it_says_what_the_namespace_shows(lab, tmp_path):
         assert "5 pods wait" in explain(kubeconfig)
         missing = dra("explain", "absent", "-n", "team-a", f"--kubeconfig={kubeconfig}")
         assert "does not exist" in missing.err
+
+
+def explain_part(*items):
+    """Explains the pod ml/p from the snapshot of a tenant."""
+    spec = {"kinds": ["ResourceClaim", "ResourceSlice"], "minor": 37, "allClaims": False}
+    header = HEADER | {"metadata": {"name": "snapshot"}, "spec": spec}
+    items = [header, builders.device_class(GPU, GPU), *items]
+    text = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
+    return dra("explain", "ml/p", "-f", "-", stdin=text).out
+
+
+def test_a_gated_pod_is_not_taken_to_fit():
+    gated = builders.pod("p", builders.pod_spec(schedulingGates=[{"name": "a/b"}]))
+    gated["metadata"]["namespace"] = "ml"
+    assert "not checked: which devices other namespaces use" in explain_part(gated)
+
+
+def test_the_scheduler_is_quoted_once():
+    pod = builders.pod("p", builders.pod_spec())
+    pod["metadata"]["namespace"] = "ml"
+    pod["status"] = {"conditions": [{"type": "PodScheduled", "status": "False", "message": "full"}]}
+    devices = builders.resource_slice("n1", builders.device("gpu-0"))
+    assert explain_part(devices, pod).count("the scheduler says: full") == 1
+
+
+@pytest.mark.parametrize(
+    ("code", "text", "shown"),
+    [
+        (Code.CAPACITY_LEFT, "7Gi of 8Gi left, requested", "at most 7Gi of 8Gi left, requested"),
+        (Code.COUNTERS_LEFT, "memory, 5Gi left; used by", "memory, at most 5Gi left; used by"),
+        (Code.ROLLOUT_HANGS, "room for only 2 new pods", "room for at most 2 new pods"),
+        (Code.SCHEDULER, "says: no free devices", "says: no free devices"),
+    ],
+    ids=["capacity", "counter", "update", "quotation"],
+)
+def test_what_is_left_is_an_upper_bound(code, text, shown):
+    assert partial_view.without_promises(Finding(code, text)).text == shown
 
 
 def test_an_administrator_sees_the_holder(lab):
