@@ -88,6 +88,10 @@ class Endpoints:
         obj, options = self._decode(target, request), request.write_options()
         creates = kinds.created_by_update(target.resource) and not target.subresource
         if creates and self._is_missing(target):
+            read = self._registry.normalize(self._stored(target), obj, options)
+            if uid := read["metadata"].get("uid"):
+                detail = f"Precondition failed: UID in precondition: {uid}, UID in object meta: "
+                raise target.conflict(detail)
             return self._create(target, obj, request, options)
         self._registry.normalize(self._stored(target), obj, options)  # 400 and 422 precede 404
         return self._update(target, lambda _old: obj, request, options)

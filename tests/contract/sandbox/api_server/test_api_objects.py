@@ -55,6 +55,13 @@ def test_an_outdated_update_is_a_conflict(embedded_api: Api) -> None:
     assert (late.code, late.body["reason"]) == (409, "Conflict")
 
 
+def test_an_update_creates_a_lease_unless_it_names_a_deleted_one(embedded_api: Api) -> None:
+    path = "/apis/coordination.k8s.io/v1/namespaces/default/leases/a"
+    deleted = embedded_api.ok("PUT", path, {"metadata": {"name": "a"}})
+    embedded_api.ok("DELETE", path)
+    assert embedded_api.call("PUT", path, deleted).code == 409
+
+
 def test_an_update_that_changes_nothing_keeps_the_resource_version(embedded_api: Api) -> None:
     first = embedded_api.ok("POST", PODS, POD)
     assert embedded_api.ok("PUT", f"{PODS}/p", first) == first
