@@ -160,6 +160,18 @@ def test_the_upgrade_step_keeps_a_changed_built_in_set(cluster, released):
     assert offered_sets(cluster)["kvm"].shares == 2
 
 
+def test_an_upgrade_never_replaces_sets_that_were_applied_by_hand(cluster, released):
+    install_released(cluster, released, {})
+    text = f"--from-literal=sets.yaml={json.dumps({'sets': {'stick': STICK}})}"
+    cluster.kubectl("create", "configmap", "dragoman-device-sets", "-n", NAMESPACE, text)
+
+    with pytest.raises(ClusterError, match="invalid ownership metadata"):
+        helm.run(cluster, "upgrade", "dragoman", helm.CHART, "--reuse-values")
+
+    assert offered_sets(cluster).keys() == {"stick"}
+    cluster.kubectl("delete", "configmap", "dragoman-device-sets", "-n", NAMESPACE)
+
+
 def test_the_upgrade_step_keeps_another_profile_and_makes_the_crds_stay(cluster, released):
     install_released(cluster, released, {"driver": {"profile": "gpu"}})
     follow_upgrade_step(cluster)
