@@ -301,11 +301,12 @@ def test_pods_keep_their_devices_when_the_node_reboots(
             assert namespace.get("pod", name)["metadata"]["uid"] == uids[name]
 
 
-def test_an_uninstall_leaves_nothing_in_the_api(cluster: Cluster) -> None:
+def test_an_uninstall_leaves_only_the_crds_in_the_api(cluster: Cluster) -> None:
     assert cluster.kubectl_json("-n", NAMESPACE, "get", "lease/dragoman-operator")["spec"]
     helm.run(cluster, "uninstall", "dragoman")
     kinds = cluster.kubectl("api-resources", "--verbs=list", "-o", "name").split()
-    kinds = [k for k in kinds if not k.startswith(("events", "devicemaintenances", "namespaces"))]
+    kept = ("events", "namespaces", "customresourcedefinitions", "apiservices")
+    kinds = [kind for kind in kinds if not kind.startswith(kept)]
 
     def is_clean() -> bool:
         found = cluster.kubectl("get", ",".join(kinds), "--all-namespaces", "-o", "name").split()
