@@ -126,7 +126,7 @@ def test_a_second_release_offers_its_set_only_on_labelled_nodes(cluster, stack):
     values = recipe("Offer a set on some nodes only")
     values["sets"]["serial"]["nodes"] = [path]
     helm.install(cluster, "--wait")
-    helm.install(cluster, "--wait", release="lab", **values)
+    helm.install(cluster, "--wait", release="lab", built_in_sets=False, **values)
     cluster.kubectl("get", "deviceclass", re.search(r"the class `(host-serial.*?)`", PAGE)[1])
 
     pods = Namespace(cluster, "lab")

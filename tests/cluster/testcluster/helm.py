@@ -47,7 +47,13 @@ def run(cluster: Cluster | None, *arguments: str, values: Mapping[str, Any] | No
     return done.stdout
 
 
-def install(cluster: Cluster, *flags: str, release: str = "dragoman", **values: Any) -> str:
+def install(
+    cluster: Cluster,
+    *flags: str,
+    release: str = "dragoman",
+    built_in_sets: bool = True,
+    **values: Any,
+) -> str:
     """Install or upgrade the chart, with the test image and the paths of the cluster's node."""
     repository, _, tag = IMAGE.rpartition(":")
     settings = {"image.repository": repository, "image.tag": tag}
@@ -56,6 +62,8 @@ def install(cluster: Cluster, *flags: str, release: str = "dragoman", **values: 
             "driver.kubeletRoot": str(node.kubelet_root),
             "driver.cdiDir": str(node.cdi_dir),
         }
-    command = ("upgrade", "--install", "--create-namespace", release, CHART, BUILT_IN_SETS)
+    command = ["upgrade", "--install", "--create-namespace", release, CHART]
+    if built_in_sets:
+        command.append(BUILT_IN_SETS)
     sets = (f"--set={key}={value}" for key, value in settings.items())
     return run(cluster, *command, *sets, *flags, values=values)
