@@ -187,17 +187,20 @@ def _read(
 def _read_cluster(
     client: ApiClient, snapshot: ClusterSnapshot, namespace: str, nodes: Sequence[str]
 ) -> None:
-    """Reads what the user may. Without the right to see devices, that is only ``namespace``."""
+    """Reads what the user may. Without the right to see devices, that is ``namespace``, or all."""
     try:
         cluster.from_server(client, snapshot, namespace, terminal.notice, only_nodes=nodes)
     except ApiForbidden:
-        if not namespace:
+        notices: list[str] = []
+        cluster.from_namespace(client, snapshot, namespace, notices.append)
+        if not namespace and "Pod" in snapshot.unlisted:
             raise
         terminal.notice(
-            "not allowed to list all that is needed, so only the objects of namespace "
-            f"{namespace} are explained; the ClusterRole {partial_view.ROLE} shows the devices"
+            "not allowed to list all that is needed, so only pods, claims and Events are read; "
+            f"the ClusterRole {partial_view.ROLE} shows the devices"
         )
-        cluster.from_namespace(client, snapshot, namespace, terminal.notice)
+        for text in notices:
+            terminal.notice(text)
 
 
 def _look_up(

@@ -286,9 +286,11 @@ class Code(enum.StrEnum):
     #: The pod asks for no device.
     #: Fix: see the message of the scheduler.
     NO_CLAIMS = "no-claims"
-    #: Devices do not prevent the pod.
+    #: What the scheduler says, where devices do not prevent the pod or not all of them were seen.
     #: Fix: see the message of the scheduler.
     SCHEDULER = "scheduler"
+    #: The operator's last Event `DevicesUnavailable`, for a user who cannot see its cause.
+    OPERATOR_REPORT = "operator-report"
 
 
 @dataclass(frozen=True, slots=True)
@@ -342,7 +344,15 @@ class Finding:
 
 #: Findings that tell nothing against a pod.
 REMARKS: Final = frozenset(
-    {Code.FITS, Code.SCHEDULER, Code.NO_CLAIMS, Code.ADMISSION, Code.NOT_MODELLED, Code.NOT_CHECKED}
+    {
+        Code.FITS,
+        Code.SCHEDULER,
+        Code.NO_CLAIMS,
+        Code.ADMISSION,
+        Code.NOT_MODELLED,
+        Code.NOT_CHECKED,
+        Code.OPERATOR_REPORT,
+    }
 )
 
 

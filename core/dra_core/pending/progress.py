@@ -169,6 +169,8 @@ def _explain_unscheduled(
     if not partial_view.applies(cluster):
         return findings
     findings = [item for item in findings if item.code is not Code.SCHEDULER]
+    if not cause_of(findings):
+        findings += partial_view.operator_report(claims.pod, cluster)
     findings.append(partial_view.unseen(cluster))
     quote = _quote_scheduler(claims.pod)
     if not any(quote in item.text for item in findings):

@@ -13,6 +13,7 @@ from dra_testing.api.fault_proxy import FaultProxy
 from dra_testing.e2e import advice
 from dra_testing.objects import builders
 from dra_testing.objects.builders import GPU, request
+from dra_testing.objects.small_clusters import event
 from dra_testing.programs.command_line import dra
 from testcluster.fixtures import running
 from testcluster.polling import wait_for
@@ -87,17 +88,31 @@ def tenant(cluster, folder, *, has_role):
     if not isinstance(cluster, SandboxCluster):
         group = "with-role" if has_role else "plain"
         cluster.apply(MANIFESTS / "components/operator/device-viewer.yaml")
-        view, viewer = advice.scripts("use/explain.md", "Permissions")[0].splitlines()
-        for command in (view, viewer)[: 1 + has_role]:
+        view, devices = advice.scripts("use/explain.md", "Permissions")[0].splitlines()
+        for command in (view, devices)[: 1 + has_role]:
             advice.shell(cluster, command, GROUP=group, NAMESPACE="team-a")
         yield cluster.kubeconfig_for("jane", groups=[group])
         cluster.kubectl("delete", "rolebindings", "--all", "-n", "team-a")
+        binding = f"device-viewer-{group}"
+        cluster.kubectl("delete", "clusterrolebinding", binding, "--ignore-not-found")
         return
     allowed = "/version|/namespaces/team-a/"
     if has_role:
         allowed += "|resourceslices|deviceclasses|devicetaintrules|runtimeclasses|priorityclasses"
     with contextlib.closing(FaultProxy(cluster.kubeconfig, folder)) as proxy:
         proxy.add(lambda call: not re.search(allowed, call.path), status=403)
+        yield proxy.kubeconfig
+
+
+@contextlib.contextmanager
+def viewer(cluster, folder):
+    """Yields the kubeconfig of a user who has the role ``view`` in all namespaces."""
+    if not isinstance(cluster, SandboxCluster):
+        cluster.kubectl("create", "clusterrolebinding", "joe", "--clusterrole=view", "--user=joe")
+        yield cluster.kubeconfig_for("joe")
+        return
+    with contextlib.closing(FaultProxy(cluster.kubeconfig, folder)) as proxy:
+        proxy.add(lambda call: "/resourceslices" in call.path, status=403)
         yield proxy.kubeconfig
 
 
@@ -134,6 +149,20 @@ def test_without_the_role_it_says_what_the_namespace_shows(lab, tmp_path):
         assert "does not exist" in missing.err
 
 
+def test_a_viewer_of_all_namespaces_needs_no_role_to_list_their_pods(lab, tmp_path):
+    with viewer(lab, tmp_path) as kubeconfig:
+        result = dra("explain", "-A", f"--kubeconfig={kubeconfig}")
+    assert "5 pods wait" in result.out
+    assert f"ask an administrator for the ClusterRole {ROLE}" in result.out
+
+
+def test_a_tenant_who_asks_for_all_namespaces_is_told_the_wider_role(lab, tmp_path):
+    with tenant(lab, tmp_path, has_role=True) as kubeconfig:
+        result = dra("explain", "-A", f"--kubeconfig={kubeconfig}")
+    assert result.status == 1
+    assert "ask an administrator for the role dra-explain" in result.err
+
+
 def explain_part(*items):
     """Explains the pod ml/p from the snapshot of a tenant."""
     spec = {"kinds": ["ResourceClaim", "ResourceSlice"], "minor": 37, "allClaims": False}
@@ -147,6 +176,15 @@ def test_a_gated_pod_is_not_taken_to_fit():
     gated = builders.pod("p", builders.pod_spec(schedulingGates=[{"name": "a/b"}]))
     gated["metadata"]["namespace"] = "ml"
     assert "not checked: which devices other namespaces use" in explain_part(gated)
+
+
+def test_the_cause_that_the_operator_has_reported_is_quoted_without_its_promise():
+    pod = builders.pod("p", builders.pod_spec())
+    pod["metadata"]["namespace"] = "ml"
+    note = "1 of 9: in use by pod (in another namespace); would fit with count: 1 (tried)"
+    devices = builders.resource_slice("n1", builders.device("gpu-0"))
+    text = explain_part(devices, pod, event("Pod", "p", "DevicesUnavailable", note))
+    assert "the operator has reported: 1 of 9: in use by pod (in another namespace)\n" in text
 
 
 def test_the_scheduler_is_quoted_once():
