@@ -8,7 +8,6 @@ the annotation appear, or if the rule's condition says so.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Final
 
 import structlog
@@ -20,7 +19,7 @@ from dra_core.wire import reduced
 from dra_core.wire.reduced import CONFIRMED, CONFIRMED_TRUE
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.eviction import rule_conditions
-from dra_operator.eviction.eviction_queue import EvictionQueue, PlannedEviction
+from dra_operator.eviction.eviction_queue import EvictionQueue
 from dra_operator.process.interfaces import Dependencies
 
 _log = structlog.get_logger(__name__)
@@ -112,10 +111,10 @@ class HeldRules:
         self._unconfirmed_generations.pop(uid, None)
         self._confirmed_generations.pop(uid, None)
 
-    def hold_wide_rules(self, plans: Iterable[PlannedEviction], now: float) -> list[str]:
+    def hold_wide_rules(self, now: float) -> list[str]:
         """Make rules that would evict too many pods wait for confirmation; returns their UIDs."""
-        sources = {plan.source.uid: plan.source for plan in plans}
-        return [source.uid for source in sources.values() if self._hold_if_wide(source, now)]
+        sources = self._queue.take_changed_rules()
+        return [source.uid for source in sources if self._hold_if_wide(source, now)]
 
     def _hold_if_wide(self, source: TaintSource, now: float) -> bool:
         rule = self._cluster.find_rule(source.uid)
