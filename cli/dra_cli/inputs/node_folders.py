@@ -12,7 +12,9 @@ from typing import Any, Final, TypeVar
 
 from dra_cli.doctor.node import KUBELET_SOCKET, Containerd, Folder, NodeFolders
 from dra_cli.inputs.options import CDI_FOLDERS
+from dra_core import input_limits
 from dra_core.errors import InvalidObject, InvalidValue
+from dra_service import limited_files
 from dra_service.manifests import cdi_files
 
 T = TypeVar("T")
@@ -53,7 +55,10 @@ def read_containerd(path: Path, cdi: Sequence[Path]) -> Containerd:
     Missing settings get the defaults of containerd 2.
     """
     try:
-        plugins = tomllib.loads(path.read_text()).get("plugins", {})
+        content = limited_files.read(path, input_limits.MAX_OTHER_SIZE)
+        plugins = tomllib.loads(content.decode()).get("plugins", {})
+    except limited_files.FileTooLarge as error:
+        raise InvalidValue(f"{path}: {error.strerror}; name containerd's config.toml") from error
     except ValueError as error:
         raise InvalidValue(f"{path} is not valid TOML: {error}") from error
     settings = {key: value for name in _CRI for key, value in plugins.get(name, {}).items()}
@@ -101,8 +106,7 @@ def _is_served(path: Path) -> bool:
 
 def _decoded(path: Path) -> Any:
     """Parses a CDI file. For a syntax error, returns an InvalidObject instead of raising it."""
-    content = path.read_bytes()
     try:
-        return cdi_files.parse(content)
+        return cdi_files.read(path)
     except ValueError as error:
         return InvalidObject(str(error))

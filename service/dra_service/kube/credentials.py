@@ -20,8 +20,9 @@ from urllib.parse import SplitResult, quote, urlsplit
 
 import urllib3
 
-from dra_core import passwords
+from dra_core import input_limits, passwords
 from dra_core.errors import ApiUnauthorized
+from dra_service import limited_files
 from dra_service.kube import kuberc, trust
 from dra_service.kube.exec_plugin import ExecPlugin
 from dra_service.kube.kubeconfig import Entry, Target, refusal
@@ -167,7 +168,7 @@ class Credentials:
         if not file:
             return token
         try:
-            token = Path(file).read_text().strip() or token
+            token = _read(file).decode().strip() or token
         except OSError:
             if not token:
                 raise
@@ -207,7 +208,14 @@ def _content(entry: Entry, name: str) -> bytes:
         embedded = base64.b64decode("".join(str(data or "").split()), validate=True)
     except ValueError as error:
         raise ValueError(f"{name}-data is not base64") from error
-    return Path(file).read_bytes() if file else embedded
+    return _read(file) if file else embedded
+
+
+def _read(file: str) -> bytes:
+    try:
+        return limited_files.read(Path(file), input_limits.MAX_OTHER_SIZE)
+    except limited_files.FileTooLarge as error:
+        raise ValueError(f"{file}: {error.strerror}") from error
 
 
 def _certificate(user: Entry) -> tuple[bytes, bytes]:

@@ -15,6 +15,7 @@ import yaml
 
 from dra_core import input_limits
 from dra_core.errors import InvalidValue
+from dra_service import limited_files
 
 Entry = Mapping[str, Any]
 
@@ -39,10 +40,14 @@ _REPLACES: Final = {
 
 
 class LimitedLoader(_SafeLoader):  # type: ignore[misc]
-    """A safe YAML loader that raises ValueError if aliases would make a document too large."""
+    """A safe YAML loader that raises ValueError if aliases would make a file too large."""
+
+    def __init__(self, content: bytes) -> None:
+        super().__init__(content)
+        self._aliased = input_limits.Aliased()
 
     def construct_document(self, node: yaml.Node) -> Any:
-        if reason := input_limits.excess_of_node(node):
+        if reason := input_limits.excess_of_node(node, self._aliased):
             raise ValueError(reason)
         return super().construct_document(node)
 
@@ -206,7 +211,8 @@ def _load(paths: list[Path]) -> _Files:
     merged = _Files()
     for path in paths:
         try:
-            content = next(yaml.load_all(path.read_bytes(), LimitedLoader), None) or {}
+            text = limited_files.read(path, input_limits.MAX_CONFIG_SIZE)
+            content = next(yaml.load_all(text, LimitedLoader), None) or {}
             _merge(merged, content, path.absolute().parent)
         except OSError as error:
             raise refusal(path, error.strerror) from error

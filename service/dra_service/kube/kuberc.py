@@ -10,6 +10,8 @@ from typing import Final
 
 import yaml
 
+from dra_core import input_limits
+from dra_service import limited_files
 from dra_service.kube.kubeconfig import Entry, LimitedLoader, home_file
 
 _VERSIONS: Final = ("kubectl.config.k8s.io/v1beta1", "kubectl.config.k8s.io/v1alpha1")
@@ -36,9 +38,8 @@ def check_plugin(command: str, given: Path | None) -> None:
 
 
 def _preferences(file: Path) -> Entry:
-    documents = [
-        item for item in yaml.load_all(file.read_bytes(), LimitedLoader) if item is not None
-    ]
+    content = limited_files.read(file, input_limits.MAX_OTHER_SIZE)
+    documents = [item for item in yaml.load_all(content, LimitedLoader) if item is not None]
     for item in (item for item in documents if isinstance(item, dict)):
         if item.get("kind") == "Preference" and item.get("apiVersion") in _VERSIONS:
             return item if item["apiVersion"] == _VERSIONS[0] else {}

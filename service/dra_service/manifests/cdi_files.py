@@ -6,9 +6,13 @@ import json
 import re
 from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
+from pathlib import Path
 from typing import Any, Final
 
 import yaml
+
+from dra_core import input_limits
+from dra_service import limited_files
 
 #: The fields that hold numbers or booleans. Any other scalar is text, such as the 0 in ``name: 0``.
 _NOT_TEXT: Final = frozenset(
@@ -21,6 +25,14 @@ _SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
 _ESCAPES: Final = {k: v for k, v in yaml.SafeLoader.ESCAPE_REPLACEMENTS.items() if k != "/"}
 _NULL: Final = "tag:yaml.org,2002:null"
 _TEXT: Final = "tag:yaml.org,2002:str"
+
+
+def read(path: Path) -> Any:
+    """Like :func:`parse`, which it calls unless the file is too large. Also raises OSError."""
+    try:
+        return parse(limited_files.read(path, input_limits.MAX_CONFIG_SIZE))
+    except limited_files.FileTooLarge as error:
+        raise ValueError(error.strerror) from error
 
 
 def parse(content: bytes) -> Any:
@@ -57,6 +69,11 @@ def _check_unique(keys: Sequence[str]) -> None:
 
 class _Loader(yaml.SafeLoader):
     ESCAPE_REPLACEMENTS = _ESCAPES  # type: ignore[misc]
+
+    def construct_document(self, node: yaml.Node) -> Any:
+        if reason := input_limits.excess_of_node(node, input_limits.Aliased()):
+            raise ValueError(reason)
+        return super().construct_document(node)
 
     def compose_mapping_node(self, anchor: dict[Any, yaml.Node]) -> yaml.MappingNode:
         node = super().compose_mapping_node(anchor)
