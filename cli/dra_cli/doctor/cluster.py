@@ -82,6 +82,7 @@ CHECKS: Final = (
     Check(claims.unused, "claims that no pod uses", ("Pod",)),
     Check(claims.gone, "devices in use that are not published", ("ResourceSlice",)),
     Check(claims.twice, "devices in two claims"),
+    Check(claims.overcommitted, "capacity that is allocated beyond what a device has"),
     Check(claims.removed, "removed devices in use"),
     Check(claims.no_longer_offered, "devices in use that their driver no longer offers"),
     Check(claims.tainted, "tainted devices in use"),
