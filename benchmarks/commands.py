@@ -29,7 +29,7 @@ from gpu_cluster import HOSTNAME, USED_CARDS, WAITING_JOBS, Size  # noqa: E402
 from printed_table import table  # noqa: E402
 from served_clusters import LARGE_KINDS, Parsing, Served  # noqa: E402
 
-from dra_testing.objects import waiting_workloads  # noqa: E402
+from dra_testing.objects import builders, small_clusters, waiting_workloads  # noqa: E402
 from dra_testing.programs import earlier_release  # noqa: E402
 from testcluster.progress import Progress  # noqa: E402
 
@@ -37,6 +37,8 @@ CLUSTERS = "100 100-mig 100-mig-real 1000 1000-mig"
 DRA = earlier_release.program(ROOT, "dra_cli")
 #: kubectl keeps all objects, in over 10 MiB for each node with MIG.
 KUBECTL_NODES = 300
+#: One drain can select at most 1,000 devices.
+DRAINED_NODES = 125
 SNAPSHOT = "snapshot.json"
 OWN = {"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": "web"}}}
 #: Rules for the replicas of the Deployment that is simulated.
@@ -115,6 +117,8 @@ def cases(size: Size) -> Iterator[Case]:
     yield Case(f"snapshot {SNAPSHOT}", "")
     yield Case(f"devices -f {SNAPSHOT}", used, [SNAPSHOT])
     yield Case(f"explain team-0/queued-0 -f {SNAPSHOT}", too_few, [SNAPSHOT])
+    if not size.dynamic_mig and size.nodes <= DRAINED_NODES:
+        yield Case(f"drain --driver={gpu_cluster.DRIVER} --dry-run=client", "would find no device")
     if not size.dynamic_mig:
         yield Case(f"devices --html map.html -f {SNAPSHOT}", "", [SNAPSHOT])
         for name in RULES:
@@ -183,6 +187,29 @@ def report_waiting(folder: Path, earlier: Sequence[str], progress: Progress) -> 
     lines = [[name, str(run), f"{run.seconds / reference:.1f}"] for name, run in runs.items()]
     head = ["", "processor time, memory", "time / Jobs"]
     table("dra explain -A: 100 waiting workloads on 1,000 nodes", head, lines)
+
+
+def report_fabric(folder: Path, earlier: Sequence[str]) -> None:
+    """Simulates one replica on nodes that share all devices, four for each node."""
+    lines = []
+    for nodes in (30, 300):
+        items = [small_clusters.template(), small_clusters.workload()]
+        items += (item for number in range(nodes) for item in small_clusters.node(f"n{number}"))
+        for number in range(nodes // 10):
+            devices = (builders.device(f"gpu-{index}") for index in range(40))
+            fabric = builders.resource_slice(f"fabric-{number}", *devices)
+            del fabric["spec"]["nodeName"]
+            fabric["spec"]["allNodes"] = True
+            items.append(fabric)
+        (folder / "fabric.json").write_text(json.dumps({"kind": "List", "items": items}))
+        arguments = ["simulate", "-f", "fabric.json"]
+        run = measure([*DRA, *arguments], folder, 3)
+        if "1 of 1 replica would run" not in run.output:
+            raise SystemExit(f"dra simulate is wrong beside a fabric: {run.output[:1000]}")
+        lines.append([f"{nodes} nodes", str(run)])
+        if earlier:
+            lines.append(["  earlier", str(measure([*earlier, *arguments], folder, 1))])
+    table("dra simulate: one replica beside a fabric", ["", "processor time, memory"], lines)
 
 
 def parse_all(served: Served) -> Iterator[tuple[str, Parsing]]:
@@ -301,6 +328,7 @@ def main() -> int:
         if earlier_release.COMMIT:
             earlier = earlier_release.program(earlier_release.unpack(folder), "dra_cli")
         report_start(folder, earlier)
+        report_fabric(folder, earlier)
         report_waiting(folder, earlier, progress)
         with served_clusters.serve("1", progress) as one_node:
             for cluster in clusters:

@@ -43,7 +43,8 @@ from testcluster.polling import wait_for  # noqa: E402
 from testcluster.progress import Progress  # noqa: E402
 from testcluster.record import Options  # noqa: E402
 
-SIZES, ROUNDS = (200, 1000), 2
+#: The pods and the pools of each case.
+SIZES, ROUNDS = ((200, 1), (1000, 1), (1000, 1000)), 2
 MANAGER = "kube-controller-manager"
 EVICTOR = "device-taint-eviction-controller"
 THEIR_USER = f"system:serviceaccount:kube-system:{EVICTOR}"
@@ -108,6 +109,8 @@ class EvictorHarness:
         self._requests = Requests(cluster)
         self._command = list(cluster.record.commands[MANAGER])
         self._numbers = 0
+        #: How many pools the devices of the next round are in.
+        self.pools = 1
         operator_process.install(cluster)
 
     def _manager(self, flags: Sequence[str], *, evictor: bool) -> None:
@@ -123,7 +126,7 @@ class EvictorHarness:
     def _probe(self) -> None:
         """Until the evictor answers a rule that evicts nobody."""
         path = f"{GROUP}/devicetaintrules"
-        body = _rule("probe", "nobody")
+        body = _rule("probe", "nobody.example.com")
         body["spec"]["taint"]["effect"] = "None"
         self._requests.send("POST", path, body)
 
@@ -208,7 +211,7 @@ class EvictorHarness:
     def _pods(self, count: int, grace: int = 0) -> str:
         self._numbers += 1
         namespace = f"load-{self._numbers}"
-        harness = Harness(self._requests, [namespace], grace=grace)
+        harness = Harness(self._requests, [namespace], self.pools, grace=grace)
         harness.make_namespaces()
         harness.make(count)
         return namespace
@@ -218,7 +221,7 @@ class EvictorHarness:
         """The rule for as long as the block takes, and the Unix time before it was made."""
         path, name = f"{GROUP}/devicetaintrules", f"rule-{self._numbers}"
         begun = time.time()
-        self._requests.send("POST", path, _rule(name, "pool-0"))
+        self._requests.send("POST", path, _rule(name, DRIVER))
         yield begun
         self._requests.send("DELETE", f"{path}/{name}")
 
@@ -227,13 +230,15 @@ class EvictorHarness:
         self._requests.close()
 
 
-def _rule(name: str, pool: str) -> dict[str, Any]:
+def _rule(name: str, driver: str) -> dict[str, Any]:
     taint = {"key": "example.com/bad", "value": "yes", "effect": "NoExecute"}
-    selector = {"driver": DRIVER, "pool": pool}
+    selector = {"driver": driver}
     return {"metadata": {"name": name}, "spec": {"deviceSelector": selector, "taint": taint}}
 
 
-def rows(count: int, theirs: Measured, ours: Measured, *, bars: bool) -> list[list[str]]:
+def rows(
+    count: int, pools: int, theirs: Measured, ours: Measured, *, bars: bool
+) -> list[list[str]]:
     """The figures for one number of pods; the last column says whether a bar is kept."""
     name = "as shipped" if bars else "limit lifted"
     rates = [count / min(m.seconds) for m in (theirs, ours)]
@@ -242,7 +247,7 @@ def rows(count: int, theirs: Measured, ours: Measured, *, bars: bool) -> list[li
     kept = [ratio >= LEAST_RATIO, firsts[1] <= MOST_FIRST]
     least, most = (f">= {LEAST_RATIO:g} x", f"<= {MOST_FIRST:g} s") if bars else ("", "")
     return [
-        _row(f"{count:,} pods, {name}: pods/s", rates, least, kept[0]),
+        _row(f"{count:,} pods in {pools:,} pools, {name}: pods/s", rates, least, kept[0]),
         _row("  first pod gone after, s", firsts, most, kept[1]),
         _row("  requests for each pod", [min(m.requests) for m in (theirs, ours)]),
         _row("  processor seconds", [min(m.processor) for m in (theirs, ours)]),
@@ -270,8 +275,8 @@ def measure(harness: EvictorHarness, count: int) -> list[list[str]]:
         kinds = ", ".join(f"{n} {kind}" for kind, n in sorted(measured.kinds.items()))
         print(f"{count:,} pods, requests of {name}: {kinds}")
     return [
-        *rows(count, shipped, ours, bars=True),
-        *rows(count, lifted, ours, bars=False),
+        *rows(count, harness.pools, shipped, ours, bars=True),
+        *rows(count, harness.pools, lifted, ours, bars=False),
     ]
 
 
@@ -291,7 +296,8 @@ def main() -> int:
         try:
             harness = EvictorHarness(cluster, folder, audit)
             guarded = harness.guarded()
-            for count in SIZES:
+            for count, pools in SIZES:
+                harness.pools = pools
                 with progress.step(f"evicting {count:,} pods, {ROUNDS} rounds"):
                     lines += measure(harness, count)
             harness.close()

@@ -45,6 +45,7 @@ def _stored(item: JSON) -> _Stored:
         "metadata.name": item["metadata"]["name"],
         "metadata.namespace": item["metadata"].get("namespace", ""),
         "spec.nodeName": spec.get("nodeName", ""),
+        "spec.schedulerName": spec.get("schedulerName", "default-scheduler"),
         "spec.driver": spec.get("driver", ""),
         "spec.unschedulable": "false",
         "status.phase": item.get("status", {}).get("phase", ""),
