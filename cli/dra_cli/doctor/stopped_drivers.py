@@ -19,6 +19,7 @@ from dra_core.errors import listed
 from dra_core.wire import JSON
 from dra_core.wire.pods import created_at, has_ended, is_deleting, node_of, status_of
 from dra_core.workloads import workloads
+from dra_core.workloads.owners import owner_of
 
 #: A CEL selector that requires one driver. Group 1 is the driver's name.
 _DRIVER: Final = re.compile(r"""\s*device\.driver\s*==\s*['"]([\w.-]+)['"]\s*(&&[^|]*)?""")
@@ -36,7 +37,7 @@ def failing_pods(view: View) -> Iterator[Finding]:
         # Each restart renews the times in the status, so only the age of the pod counts.
         failure = driver_pods.failure(pod)
         if failure and view.lasts([created_at(pod)]):
-            kind, namespace, name = workloads.owner_of(pod) or ("Pod", *key_of(pod))
+            kind, namespace, name = owner_of(pod, view.cluster) or ("Pod", *key_of(pod))
             failing[f"{kind} {namespace}/{name}", failure].append(pod)
     for (subject, failure), pods in failing.items():
         nodes = sorted({node_of(pod) or min(pinned_nodes(pod), default="any node") for pod in pods})

@@ -14,6 +14,7 @@ from dra_core.pending import not_modelled
 from dra_core.simulation import compute_domains
 from dra_core.wire import JSON
 from dra_core.workloads import workloads
+from dra_core.workloads.owners import owner_of
 
 _TEMPLATE: Final = "ResourceClaimTemplate"
 #: This key marks a placeholder for a template whose requests are unknown. Its value is the kind and
@@ -99,7 +100,7 @@ def _claim_of_group(
     """
     for (claim_ns, name), claim in snapshot.objects.get("ResourceClaim", {}).items():
         name_matches = claim_ns == namespace and name.rpartition("-")[0] == f"{group}-{entry}"
-        if name_matches and workloads.owner_of(claim) == ("PodGroup", namespace, group):
+        if name_matches and owner_of(claim, snapshot) == ("PodGroup", namespace, group):
             return name
     return None
 

@@ -23,6 +23,7 @@ from dra_core.pending import other_factors
 from dra_core.wire import API_VERSION, JSON, to_v1
 from dra_core.wire.pods import claim_names, created_at, node_of, volume_claims
 from dra_core.workloads import admission, competing_pods, custom_workloads, evictions, workloads
+from dra_core.workloads.owners import owner_of
 from dra_core.workloads.pod_claims import pod_claims
 from dra_core.workloads.replicas import Placed, place
 from dra_core.workloads.rollouts import Rollout
@@ -251,7 +252,7 @@ def checked_for(pod: JSON, explanation: Finding, cluster: ClusterSnapshot) -> Fi
         return explanation
     pods = workloads.siblings(pod, cluster)
     replicated = Replicated(admission.admit(pod, cluster).pod, pods, len(pods), cluster)
-    owner = workloads.owner_of(pod)
+    owner = owner_of(pod, cluster)
     workload = cluster.find(*owner) if owner else None
     if custom_workloads.workload_of(pod):
         roles = _roles_of([admission.admit(other, cluster).pod for other in pods])

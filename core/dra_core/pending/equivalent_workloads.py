@@ -18,6 +18,7 @@ from dra_core.pending.pod_sizes import exact_size
 from dra_core.wire import JSON
 from dra_core.wire.pods import created_at, has_ended, is_deleting, node_of, volume_claims
 from dra_core.workloads import competing_pods, custom_workloads, volumes, workloads
+from dra_core.workloads.owners import owner_of
 
 
 class UnstartedWorkloads:
@@ -30,7 +31,7 @@ class UnstartedWorkloads:
 
     def describe(self, pod: JSON) -> str:
         """Returns the description of the pod's workload, or "" if its result cannot be shared."""
-        key = _workload_key(pod)
+        key = _workload_key(pod, self._cluster)
         if key is None or self._some_waiting_pod_fits:
             return ""
         if key not in self._descriptions:
@@ -43,7 +44,7 @@ class UnstartedWorkloads:
         members: dict[object, list[JSON]] = defaultdict(list)
         for pod in self._cluster.objects.get("Pod", {}).values():
             if not has_ended(pod) and not is_deleting(pod):
-                members[_workload_key(pod)].append(pod)
+                members[_workload_key(pod, self._cluster)].append(pod)
         return members
 
     @functools.cached_property
@@ -61,7 +62,7 @@ class UnstartedWorkloads:
         # A running replica frees devices on its own node, so no other workload has the same result.
         if not pods or any(map(node_of, pods)):
             return ""
-        owner = workloads.owner_of(pods[0])
+        owner = owner_of(pods[0], self._cluster)
         workload = self._cluster.find(*owner) if owner else None
         spec = workloads.only(workload["spec"], ("replicas", "strategy")) if workload else {}
         is_custom = custom_workloads.workload_of(pods[0]) is not None
@@ -78,14 +79,14 @@ class UnstartedWorkloads:
         return hashlib.sha256(json.dumps(parts, default=str).encode()).hexdigest()
 
 
-def _workload_key(pod: JSON) -> tuple[str, str, str] | None:
+def _workload_key(pod: JSON, cluster: ClusterSnapshot) -> tuple[str, str, str] | None:
     """Identifies the pod's Deployment, StatefulSet or custom workload.
 
     Returns None for other kinds, such as Jobs, where a change's result depends on the pods alone.
     """
     if custom := custom_workloads.workload_of(pod):
         return custom
-    owner = workloads.owner_of(pod)
+    owner = owner_of(pod, cluster)
     return owner if owner and owner[0] in ("Deployment", "StatefulSet") else None
 
 

@@ -42,6 +42,7 @@ from dra_core.workloads import (
     volumes,
     workloads,
 )
+from dra_core.workloads.owners import owner_of
 
 #: Findings whose facts differ from pod to pod, although the reason is the same.
 _WITH_POD_FACTS: Final = frozenset({Code.ALLOCATED, Code.NOT_MODELLED, Code.VOLUME})
@@ -85,7 +86,7 @@ class Explanations:
             if node_of(pod):
                 terms = required_terms(pod, "podAntiAffinity")
                 self._anti_affinities += ((term, pod) for term in terms)
-            self._nodes_of[workloads.owner_of(pod)][node_of(pod)] += 1
+            self._nodes_of[owner_of(pod, cluster)][node_of(pod)] += 1
         self._sizes = PodSizes(cluster)
         #: By shape, and then by whatever else the explanation depends on.
         self._cache: defaultdict[str, dict[str, _Explained]] = defaultdict(dict)
@@ -113,10 +114,10 @@ class Explanations:
         ]
         shape = _shape(pod, claims, own_claims, self._cluster)
         shape += str([applies(term, other, pod) for term, other in self._anti_affinities])
-        owner = workloads.owner_of(pod)
+        owner = owner_of(pod, self._cluster)
         # Whether an update hangs depends on the workload, so that becomes part of the shape.
         if owner in self._in_update:
-            shape += _replicas_key(pod, self._nodes_of)
+            shape += _replicas_key(pod, self._nodes_of, self._cluster)
         # StatefulSet pods get their own shape, so they do not use up other pods' _SIZES_MAX.
         if owner in self._stateful_sets:
             shape += "StatefulSet"
@@ -148,7 +149,7 @@ class Explanations:
         """Tells whether the pod may get the shorter explanation that holds for any size."""
         if len(self._cache[shape]) < _SIZES_MAX:
             return False
-        if workloads.owner_of(pod) in self._stateful_sets:
+        if owner_of(pod, self._cluster) in self._stateful_sets:
             return False
         return not self._sizes.exceeds_all_nodes(pod)
 
@@ -160,7 +161,11 @@ class Explanations:
         explanation that has the same reasons, or None if the pod needs its own.
         """
         codes = set(other_factors.codes([like]))
-        if not codes & _TRIED or codes & _QUOTING or workloads.owner_of(pod) in self._in_update:
+        if (
+            not codes & _TRIED
+            or codes & _QUOTING
+            or owner_of(pod, self._cluster) in self._in_update
+        ):
             return None
         if Code.POD_CHANGE in codes:
             return None
@@ -183,7 +188,9 @@ class Explanations:
         if codes & _OF_SCHEDULER:
             text += _without_own_names(str(condition_of(pod, "PodScheduled").get("message")), pod)
         if codes & _TRIED:
-            text += self._unstarted.describe(pod) or _replicas_key(pod, self._nodes_of)
+            text += self._unstarted.describe(pod) or _replicas_key(
+                pod, self._nodes_of, self._cluster
+            )
             if self._has_replicas(pod) or _has_limits(pod, self._cluster):
                 text += exact_size(pod)
         if codes & {Code.POD_CHANGE, Code.NODE_RESOURCES} and _has_several_parts(pod):
@@ -193,7 +200,7 @@ class Explanations:
     def _has_replicas(self, pod: JSON) -> bool:
         if custom_workloads.workload_of(pod):
             return True
-        owner = workloads.owner_of(pod)
+        owner = owner_of(pod, self._cluster)
         return owner is not None and self._nodes_of[owner].total() > 1
 
     def _for_any_size(self, pod: JSON, shape: str) -> _Explained | None:
@@ -228,7 +235,7 @@ def _check_workload(pod: JSON, cluster: ClusterSnapshot) -> None:
 
     That error must not be cached, because equal pods of other workloads do not have it.
     """
-    owner = workloads.owner_of(pod)
+    owner = owner_of(pod, cluster)
     workload = cluster.find(*owner) if owner else None
     if not workload or not workload.get("spec"):
         return
@@ -269,12 +276,12 @@ def _has_several_parts(pod: JSON) -> bool:
     return bool(spec["containers"][1:] or spec.get("initContainers") or spec.get("resources"))
 
 
-def _replicas_key(pod: JSON, nodes_of: dict[object, Counter[str]]) -> str:
+def _replicas_key(pod: JSON, nodes_of: dict[object, Counter[str]], cluster: ClusterSnapshot) -> str:
     """Describes the pods of the same owner, since a change is tried on all of them."""
     # In a custom workload, a change is tried on the pods of all roles.
     if custom := custom_workloads.workload_of(pod):
         return str(custom)
-    owner = workloads.owner_of(pod)
+    owner = owner_of(pod, cluster)
     if not owner:
         return ""
     # For these kinds, the result also depends on the workload's replica count and strategy.

@@ -67,7 +67,8 @@ def pod(name: str, spec: Any = None, owner: str = "", revision: str = "1", **sta
     if owner:
         kind, own = ("ReplicaSet", f"app-{revision}") if owner == "Deployment" else (owner, "app")
         metadata["ownerReferences"] = [{"kind": kind, "name": own, "controller": True}]
-        metadata["labels"] = {"app": "app", "controller-revision-hash": revision}
+        hash_label = "pod-template-hash" if owner == "Deployment" else "controller-revision-hash"
+        metadata["labels"] = {"app": "app", hash_label: revision}
     status = {"phase": "Pending", **status}
     return builders.pod(name, spec or pod_spec(), status=status, **metadata)
 

@@ -68,6 +68,7 @@ class Waiting:
         owner = {"kind": self.kind, "name": name}
         if self.kind == "Deployment":
             owner = {"kind": "ReplicaSet", "name": f"{name}-1"}
+            labels = {"app": name, "pod-template-hash": "1"}
         if self.kind == "JobSet":
             owner["kind"] = "Job"
             labels["jobset.sigs.k8s.io/jobset-name"] = name
