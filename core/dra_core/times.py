@@ -1,4 +1,4 @@
-"""Parses and adds times, including those outside of the years 1 to 9999.
+"""Parses, formats and adds times, including those outside of the years 1 to 9999.
 
 ``datetime`` cannot hold such times, so the functions return the first or last possible ``datetime``
 instead. The API server can return them: it stores ``9999-12-31T23:59:59-01:00`` as
@@ -42,8 +42,17 @@ def add_seconds(moment: datetime, seconds: float) -> datetime:
 
 
 def text(moment: datetime) -> str:
-    """Formats a time in UTC as the API does."""
-    return f"{moment.year:04}{moment:-%m-%dT%H:%M:%S}Z"
+    """Formats a time as the API does: in UTC, with whole seconds."""
+    return _in_utc(moment, "seconds")
+
+
+def micro_text(moment: datetime) -> str:
+    """Formats a MicroTime, as Events and Leases have it."""
+    return _in_utc(moment, "microseconds")
+
+
+def _in_utc(moment: datetime, precision: str) -> str:
+    return moment.astimezone(UTC).isoformat(timespec=precision).replace("+00:00", "Z")
 
 
 def duration(text: str) -> float:

@@ -11,7 +11,7 @@ from dra_sandbox.apiserver.patches.apply import apply, update
 from dra_sandbox.apiserver.patches.errors import ApplyConflict, InvalidPatch
 from dra_sandbox.apiserver.patches.merge import json_patch, merge_patch
 from dra_sandbox.apiserver.patches.strategic import strategic_merge
-from dra_sandbox.apiserver.protobuf import decode
+from dra_sandbox.apiserver.protobuf import InvalidProtobuf, decode
 
 JSON = dict[str, Any]
 CONFIG_MAP, POD = ("", "v1", "ConfigMap"), ("", "v1", "Pod")
@@ -81,6 +81,18 @@ def test_patches_leave_the_original_as_it_is() -> None:
     assert original == {"a": {"b": [1, {"c": 2}]}}
 
 
+def test_a_json_patch_may_replace_a_missing_key() -> None:
+    """kube-apiserver accepts this, although RFC 6902 does not."""
+    operation = {"op": "replace", "path": "/data/x", "value": "1"}
+    assert json_patch({"data": {}}, [operation]) == {"data": {"x": "1"}}
+
+
+def test_a_json_patch_may_test_a_missing_key_for_null() -> None:
+    """kube-apiserver accepts this, although RFC 6902 does not."""
+    operation = {"op": "test", "path": "/data/y", "value": None}
+    assert json_patch({"data": {}}, [operation]) == {"data": {}}
+
+
 @pytest.mark.parametrize(
     ("operation", "status"),
     [
@@ -126,3 +138,14 @@ def test_a_namespace_is_decoded_from_protobuf(types: Types) -> None:
     )
     namespace = types.canonical(("", "v1", "Namespace"), decode(types, body))
     assert namespace["metadata"]["name"] == "foo"
+
+
+def test_a_negative_number_is_decoded_from_protobuf(types: Types) -> None:
+    generation = b"\x38" + b"\xff" * 9 + b"\x01"
+    body = b"k8s\x00\n\x0f\n\x02v1\x12\tNamespace\x12\x0d\n\x0b" + generation
+    assert decode(types, body)["metadata"] == {"generation": -1}
+
+
+def test_protobuf_that_ends_within_a_field_is_refused(types: Types) -> None:
+    with pytest.raises(InvalidProtobuf):
+        decode(types, b"k8s\x00\n\x0f\n\x02v1\x12\tName")
