@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from dra_core.errors import ApiNotFound, DraError, InvalidValue
+from dra_core.wire.pods import has_condition, phase_of
 from dra_sandbox.sources import Source, objects_of
 from dra_sandbox.timeouts import IdleTimeout
 
@@ -135,9 +136,7 @@ class Cluster:
 
         def ready() -> JSON | None:
             pod = self.get("Pod", name, namespace)
-            conditions = pod["status"].get("conditions") or ()
-            met = any((c["type"], c["status"]) == ("Ready", "True") for c in conditions)
-            return pod if met or pod["status"].get("phase") == "Succeeded" else None
+            return pod if has_condition(pod, "Ready") or phase_of(pod) == "Succeeded" else None
 
         failure = f"pod {namespace}/{name} was not ready after {timeout:g} s"
         try:

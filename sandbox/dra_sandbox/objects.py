@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from dra_core.wire import reduced
+from dra_core.wire.pods import has_ended, is_deleting, node_of
 from dra_sandbox.client import JSON, Informer, Key, key
 
 PODS: Final = "/api/v1/pods"
@@ -15,22 +16,9 @@ CLAIMS: Final = "/apis/resource.k8s.io/v1/resourceclaims"
 FINALIZER: Final = "resource.kubernetes.io/delete-protection"
 
 
-def is_deleting(item: JSON) -> bool:
-    return "deletionTimestamp" in item["metadata"]
-
-
-def is_finished(pod: JSON) -> bool:
-    return (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed")
-
-
 def is_done(pod: JSON) -> bool:
     """Returns whether the pod has no running containers and will never start any."""
-    return is_finished(pod) or (is_deleting(pod) and not pod["spec"].get("nodeName"))
-
-
-def is_ready(item: JSON) -> bool:
-    conditions = (item.get("status") or {}).get("conditions") or []
-    return any(found["type"] == "Ready" and found["status"] == "True" for found in conditions)
+    return has_ended(pod) or (is_deleting(pod) and not node_of(pod))
 
 
 def generated_claims(pod: JSON) -> dict[str, str]:

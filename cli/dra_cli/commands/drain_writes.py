@@ -107,7 +107,7 @@ def deadline_field(client: ApiClient, seconds: int | None, stored: Maintenance |
         is_earlier = stored.deadline_seconds is None and stored.deadline <= new_deadline
         if _has_deadline_of(stored, seconds) or is_earlier:
             return {}
-    return {"deadline": new_deadline.strftime("%Y-%m-%dT%H:%M:%SZ")}
+    return {"deadline": times.text(new_deadline)}
 
 
 def _has_deadline_of(stored: Maintenance, seconds: int) -> bool:

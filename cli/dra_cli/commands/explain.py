@@ -16,7 +16,7 @@ from dra_cli.inputs.connection import connect, connection_error
 from dra_cli.inputs.servers import scheduler_options, set_scheduler
 from dra_cli.lint.pods import has_pod_spec
 from dra_cli.outputs import explanations
-from dra_core.allocation.placement.inter_pod_rules import labels_of, selects
+from dra_core.allocation.placement.inter_pod_rules import labels_of
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import ApiForbidden, ApiNotFound, DraError, InvalidValue, counted
@@ -24,6 +24,7 @@ from dra_core.pending import kueue, partial_view
 from dra_core.pending.progress import explain_claim
 from dra_core.pending.waiting import explain_one, explain_waiting, explain_workload
 from dra_core.wire import JSON
+from dra_core.wire.label_selectors import selects
 from dra_core.wire.pods import is_deleting, node_of, phase_of
 from dra_core.workloads import custom_workloads, workloads
 from dra_service import help_pages

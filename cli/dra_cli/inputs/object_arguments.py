@@ -10,7 +10,7 @@ from typing import Final
 import click
 
 from dra_cli.inputs.cluster import Subject
-from dra_core.wire import JSON
+from dra_core.wire import JSON, label_selectors
 from dra_core.workloads import custom_workloads, workloads
 
 _SHORT: Final = {
@@ -31,14 +31,6 @@ _GROUPS: Final = (
 _OTHER_KIND: Final = (
     "; if {!r} is a kind and not a namespace, select its pods with -l LABELS: that kind is not "
     "supported, unless the object has a Kueue Workload"
-)
-_KEY = r"[A-Za-z0-9][\w./-]*"
-_VALUE = r"[\w.-]*"
-_REQUIREMENT: Final = re.compile(
-    rf"""\s*(?: !\s*(?P<absent>{_KEY})
-    | (?P<key>{_KEY}) (?: \s*(?P<sign>==|=|!=)\s*(?P<value>{_VALUE})
-                        | \s+(?P<word>in|notin)\s*\((?P<values>[\w.,\s-]*)\) )? )\s*(?:,(?!$)|$)""",
-    re.VERBOSE,
 )
 
 
@@ -105,22 +97,8 @@ def _is_name(text: str) -> bool:
 
 
 def label_selector(text: str) -> JSON:
-    """Converts a selector such as ``app=train,tier in (a,b),!old`` to a LabelSelector."""
-    requirements = []
-    position = 0
-    while position < len(text):
-        match = _REQUIREMENT.match(text, position)
-        if not match:
-            raise click.BadParameter(
-                f"{text!r} is not a label selector such as app=train,tier!=test", param_hint="-l"
-            )
-        position = match.end()
-        values = [match["value"]] if match["sign"] else (match["values"] or "").split(",")
-        operator = "NotIn" if match["sign"] == "!=" or match["word"] == "notin" else "In"
-        if not (match["sign"] or match["word"]):
-            operator = "DoesNotExist" if match["absent"] else "Exists"
-        key = match["absent"] or match["key"]
-        requirements.append(
-            {"key": key, "operator": operator, "values": [v.strip() for v in values]}
-        )
-    return {"matchExpressions": requirements}
+    """Converts the value of ``-l`` to a LabelSelector."""
+    try:
+        return label_selectors.parse(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="-l") from error

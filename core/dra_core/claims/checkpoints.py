@@ -11,10 +11,9 @@ import hashlib
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from datetime import UTC
 from typing import Any, Final
 
-from dra_core import wire
+from dra_core import times, wire
 from dra_core.claims.device_details import NO_DETAILS, Details
 from dra_core.claims.exclusivity import Hardware
 from dra_core.errors import InvalidObject
@@ -81,7 +80,7 @@ def allocated_at(claim: Claim, driver: DriverName) -> str:
     timestamp = claim.allocation.allocation_timestamp if claim.allocation else None
     if timestamp is None or not skips_unprepare(claim, driver):
         return ""
-    return f"{timestamp.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
+    return times.text(timestamp)
 
 
 def new(claim: Claim, boot_id: str, old: Checkpoint | None = None) -> Checkpoint:

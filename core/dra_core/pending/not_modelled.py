@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from dra_core.allocation.placement import extended_resources, node_problems, node_resources
 from dra_core.allocation.placement.feasible_nodes import Fleet, scheduling_context
-from dra_core.allocation.placement.inter_pod_rules import keys_of, labels_of, required_terms
+from dra_core.allocation.placement.inter_pod_rules import labels_of, required_terms
 from dra_core.allocation.placement.nodes import requests, untolerated
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster import terminating
@@ -16,6 +16,7 @@ from dra_core.errors import listed
 from dra_core.pending import kueue
 from dra_core.schema import behaviours
 from dra_core.wire import JSON
+from dra_core.wire.label_selectors import keys_of
 from dra_core.wire.pods import other_scheduler
 from dra_core.workloads import admission, namespaces, quotas, volumes, workloads
 from dra_core.workloads.pod_claims import PodClaims

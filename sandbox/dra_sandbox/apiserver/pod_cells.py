@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
+from dra_core.wire.pods import has_condition, has_ended, is_deleting
 from dra_sandbox.apiserver.pods import find_condition
 from dra_sandbox.apiserver.schema import JSON
 
@@ -51,10 +52,10 @@ def _container_statuses(pod: JSON, sidecars: set[str]) -> Iterator[JSON]:
 def _summary(pod: JSON) -> str:
     status = _status(pod)
     phase = str(status.get("phase") or "")
-    if "deletionTimestamp" in pod["metadata"]:
+    if is_deleting(pod):
         if status.get("reason") == "NodeLost":
             return "Unknown"
-        if phase not in {"Failed", "Succeeded"}:
+        if not has_ended(pod):
             return "Terminating"
     reason = str(status.get("reason") or phase)
     for found in status.get("conditions") or ():
@@ -101,7 +102,7 @@ def _containers(pod: JSON, reason: str) -> str:
             running = True
     if reason != "Completed":
         return reason
-    if running and condition(pod, "Ready") == "True":
+    if running and has_condition(pod, "Ready"):
         return "Running"
     return failed or ("NotReady" if running else reason)
 

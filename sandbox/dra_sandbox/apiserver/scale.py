@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
+from dra_core.wire import label_selectors
 from dra_sandbox.apiserver import patching, statuses
 from dra_sandbox.apiserver.canonical import WrongType
 from dra_sandbox.apiserver.openapi import Types
@@ -13,12 +14,6 @@ from dra_sandbox.apiserver.requests import Request
 from dra_sandbox.apiserver.schema import JSON, value_at
 
 _METADATA: Final = ("name", "namespace", "uid", "resourceVersion", "creationTimestamp")
-_OPERATORS: Final = {
-    "In": "{key} in ({values})",
-    "NotIn": "{key} notin ({values})",
-    "Exists": "{key}",
-    "DoesNotExist": "!{key}",
-}
 
 
 def handle(registry: Registry, types: Types, target: Target, request: Request) -> JSON:
@@ -73,8 +68,4 @@ def _selector(workload: JSON) -> str:
     selector = value_at(workload, "spec.selector", {})
     if workload.get("kind") == "ReplicationController":
         selector = {"matchLabels": selector}
-    parts = [f"{key}={value}" for key, value in selector.get("matchLabels", {}).items()]
-    for item in selector.get("matchExpressions", ()):
-        values = ",".join(sorted(item.get("values", ())))
-        parts.append(_OPERATORS[item["operator"]].format(key=item["key"], values=values))
-    return ",".join(sorted(parts))
+    return label_selectors.text(selector)

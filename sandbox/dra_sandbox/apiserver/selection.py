@@ -1,4 +1,4 @@
-"""Parses and evaluates label selectors and field selectors."""
+"""Decides which objects the label selector and the field selector of a request select."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
+from dra_core.wire import label_selectors
 from dra_sandbox.apiserver.discovery import GroupResource, Resource
 from dra_sandbox.apiserver.schema import JSON, value_at
 from dra_sandbox.apiserver.statuses import bad_request
 from dra_sandbox.apiserver.store import Record
 
 Selector = Callable[[Record], bool]
-Labels = Mapping[str, str]
 
 #: Fields that field selectors support besides name and namespace.
 _FIELDS: Final[Mapping[GroupResource, tuple[str, ...]]] = {
@@ -43,10 +43,6 @@ _EVENT_FIELDS: Final = {
     "reportingController": "reportingComponent",
 }
 
-_SET: Final = re.compile(r"(\S+)\s+(in|notin)\s*\(([^()]*)\)")
-_COMPARISON: Final = re.compile(r"([^=!\s]+)\s*(==|=|!=)\s*([^=!\s]*)")
-_KEY: Final = re.compile(r"(!?)\s*([^=!\s()]+)")
-
 
 def selectable(resource: GroupResource, obj: JSON) -> Mapping[str, str]:
     """Returns the values that field selectors can test, such as ``spec.nodeName``."""
@@ -65,49 +61,20 @@ def _text(path: str, value: Any) -> str:
 
 def parse(resource: Resource, query: Mapping[str, str]) -> Selector:
     """Combine the label selector and the field selector of a request."""
-    text = query.get("labelSelector", "")
-    parts = (part.strip() for part in re.split(r",(?![^()]*\))", text))
-    labels = [_label_test(part, text) for part in parts if part]
-    fields = list(_field_tests(resource, query.get("fieldSelector", "")))
-    if not labels and not fields:
+    tests = list(_label_tests(query.get("labelSelector", "").strip()))
+    tests += _field_tests(resource, query.get("fieldSelector", ""))
+    if not tests:
         return lambda _: True
-    return lambda record: all(t(record.labels) for t in labels) and all(t(record) for t in fields)
+    return lambda record: all(test(record) for test in tests)
 
 
-def _label_test(part: str, text: str) -> Callable[[Labels], bool]:
-    if match := _SET.fullmatch(part):
-        values = {value.strip() for value in match[3].split(",")}
-        return requirement(match[1], "In" if match[2] == "in" else "NotIn", values)
-    if match := _COMPARISON.fullmatch(part):
-        return requirement(match[1], "NotIn" if match[2] == "!=" else "In", {match[3]})
-    if match := _KEY.fullmatch(part):
-        return requirement(match[2], "DoesNotExist" if match[1] else "Exists", set())
-    raise bad_request(f"unable to parse requirement {part!r} of the label selector {text!r}")
-
-
-def requirement(key: str, operator: str, values: set[str]) -> Callable[[Labels], bool]:
-    match operator:
-        case "In":
-            return lambda labels: labels.get(key) in values
-        case "NotIn":
-            return lambda labels: labels.get(key) not in values
-        case "Exists":
-            return lambda labels: key in labels
-        case "DoesNotExist":
-            return lambda labels: key not in labels
-        case _:
-            raise bad_request(f"{operator!r} is not a valid label selector operator")
-
-
-def matches(selector: JSON | None, labels: Labels) -> bool:
-    """Evaluate a LabelSelector. An empty selector matches all labels, and None matches none."""
-    if selector is None:
-        return False
-    wanted = selector.get("matchLabels") or {}
-    return all(labels.get(key) == value for key, value in wanted.items()) and all(
-        requirement(rule["key"], rule["operator"], set(rule.get("values") or ()))(labels)
-        for rule in selector.get("matchExpressions") or ()
-    )
+def _label_tests(text: str) -> Iterator[Selector]:
+    try:
+        selector = label_selectors.parse(text)
+    except ValueError as error:
+        raise bad_request(f"unable to parse requirement: {error}") from error
+    if text:
+        yield lambda record: label_selectors.selects(selector, record.labels)
 
 
 def _field_tests(resource: Resource, text: str) -> Iterator[Selector]:

@@ -12,7 +12,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
-from dra_sandbox.apiserver import selection, statuses
+from dra_core.wire import label_selectors
+from dra_core.wire.pods import has_condition, is_deleting
+from dra_sandbox.apiserver import statuses
 from dra_sandbox.apiserver.defaults import now
 from dra_sandbox.apiserver.deletion import DeleteOptions, delete
 from dra_sandbox.apiserver.discovery import GroupResource
@@ -70,7 +72,7 @@ def bind(registry: Registry, target: Target, binding: JSON, *, dry_run: bool) ->
 
 def _reason_not_bindable(pod: JSON) -> str:
     name, spec = pod["metadata"]["name"], pod["spec"]
-    if "deletionTimestamp" in pod["metadata"]:
+    if is_deleting(pod):
         return f"pod {name} is being deleted, cannot be assigned to a host"
     if spec.get("nodeName"):
         return f'pod {name} is already assigned to node "{spec["nodeName"]}"'
@@ -85,7 +87,7 @@ def evict(registry: Registry, target: Target, eviction: JSON, *, dry_run: bool) 
     options = replace(options, dry_run=options.dry_run or dry_run)
     pod = registry.get(target).decode()
     disrupts = pod["status"].get("phase") not in {"Failed", "Pending", "Succeeded"}
-    if disrupts and "deletionTimestamp" not in pod["metadata"]:
+    if disrupts and not is_deleting(pod):
         _check_budgets(registry, pod, dry_run=options.dry_run)
     if not options.dry_run:
         _set_disrupted(registry, target, options)
@@ -110,7 +112,7 @@ def _check_budgets(registry: Registry, pod: JSON, *, dry_run: bool) -> None:
     budgets = [
         budget
         for budget in (records[key].decode() for key in records if key[0] == metadata["namespace"])
-        if selection.matches(budget["spec"].get("selector"), metadata.get("labels") or {})
+        if label_selectors.selects(budget["spec"].get("selector"), metadata.get("labels") or {})
     ]
     if len(budgets) > 1:
         raise statuses.StatusError(
@@ -124,8 +126,7 @@ def _check_budgets(registry: Registry, pod: JSON, *, dry_run: bool) -> None:
 
 
 def _may_evict_unhealthy(pod: JSON, budget: JSON) -> bool:
-    ready = find_condition(pod["status"], "Ready")
-    if ready and ready.get("status") == "True":
+    if has_condition(pod, "Ready"):
         return False
     status, policy = budget.get("status") or {}, budget["spec"].get("unhealthyPodEvictionPolicy")
     desired = status.get("desiredHealthy", 0)

@@ -10,6 +10,8 @@ import datetime as dt
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from dra_core import times
+from dra_core.wire import label_selectors
 from dra_sandbox.apiserver import pod_cells
 from dra_sandbox.apiserver.discovery import Catalog, GroupResource, Resource
 from dra_sandbox.apiserver.schema import JSON, value_at
@@ -72,7 +74,7 @@ def since(timestamp: str | None) -> str:
     """Returns the age as kubectl prints it, such as ``3m7s`` or ``5h``."""
     if not timestamp:
         return _UNKNOWN
-    passed = dt.datetime.now(dt.UTC) - dt.datetime.fromisoformat(timestamp)
+    passed = dt.datetime.now(dt.UTC) - times.parse(timestamp)
     return duration(passed.total_seconds())
 
 
@@ -170,7 +172,7 @@ def _containers(field: str) -> Cell:
 
 def _selector(workload: JSON) -> str:
     labels = value_at(workload, "spec.selector.matchLabels", {})
-    return ",".join(f"{key}={labels[key]}" for key in sorted(labels)) or _NONE
+    return label_selectors.text({"matchLabels": labels}) or _NONE
 
 
 _WORKLOAD: Final[Mapping[str, Cell]] = {

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from dra_core.errors import ApiError
+from dra_core.wire.pods import has_ended, is_deleting
 from dra_sandbox.client import JSON, STRATEGIC_PATCH, AsyncApiClient, Informers, Key, key
 from dra_sandbox.events import record_event
 from dra_sandbox.objects import (
@@ -15,8 +16,6 @@ from dra_sandbox.objects import (
     claim_names,
     controller_of,
     generated_claims,
-    is_deleting,
-    is_finished,
     is_reserved_for,
     with_reservation,
 )
@@ -68,7 +67,7 @@ class ClaimTemplates:
     async def _reconcile(self, name: Key) -> None:
         self._waiting.pop(name, None)
         pod = self._pods.objects.get(name)
-        if pod is None or is_deleting(pod) or is_finished(pod):
+        if pod is None or is_deleting(pod) or has_ended(pod):
             return
         known = {
             claim["metadata"].get("annotations", {}).get(_ANNOTATION): claim

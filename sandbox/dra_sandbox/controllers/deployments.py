@@ -8,16 +8,10 @@ import math
 from collections.abc import Iterable
 from typing import Final
 
-from dra_core.wire.pods import condition_of
+from dra_core.wire.pods import condition_of, is_deleting
 from dra_sandbox.client import JSON, AsyncApiClient, Informers, Key, key, now
 from dra_sandbox.controllers.replicasets import REPLICA_SETS
-from dra_sandbox.objects import (
-    ControlledObjects,
-    controller_of,
-    controller_reference,
-    is_deleting,
-    scaled_value,
-)
+from dra_sandbox.objects import ControlledObjects, controller_of, controller_reference, scaled_value
 from dra_sandbox.reconciling import Reconciler
 
 _DEPLOYMENTS: Final = "/apis/apps/v1/deployments"

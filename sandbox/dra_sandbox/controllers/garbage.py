@@ -11,10 +11,10 @@ from typing import NamedTuple
 import structlog
 
 from dra_core.errors import ApiConflict, ApiNotFound
+from dra_core.wire.pods import is_deleting
 from dra_sandbox import discovery
 from dra_sandbox.client import JSON, MERGE_PATCH, AsyncApiClient, Informer, object_path
 from dra_sandbox.discovery import Resource
-from dra_sandbox.objects import is_deleting
 from dra_sandbox.reconciling import Reconciler
 
 _log = structlog.get_logger(__name__)

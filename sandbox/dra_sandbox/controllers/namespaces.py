@@ -6,9 +6,9 @@ import contextlib
 from typing import Final
 
 from dra_core.errors import ApiConflict
+from dra_core.wire.pods import is_deleting
 from dra_sandbox import discovery
 from dra_sandbox.client import JSON, AsyncApiClient, Informers
-from dra_sandbox.objects import is_deleting
 from dra_sandbox.reconciling import Reconciler
 
 _NAMESPACES: Final = "/api/v1/namespaces"

@@ -6,8 +6,9 @@ import contextlib
 from typing import Final
 
 from dra_core.errors import ApiNotFound
+from dra_core.wire.pods import has_condition
 from dra_sandbox.client import JSON, AsyncApiClient, Informers, object_path
-from dra_sandbox.objects import PODS, is_ready
+from dra_sandbox.objects import PODS
 from dra_sandbox.reconciling import Reconciler
 
 _NODES: Final = "/api/v1/nodes"
@@ -49,7 +50,7 @@ class Nodes:
             return
         before = node["spec"].get("taints") or []
         taints = [taint for taint in before if taint["key"] not in (_NOT_READY, _CORDONED)]
-        if not is_ready(node):
+        if not has_condition(node, "Ready"):
             taints.append({"key": _NOT_READY, "effect": "NoSchedule"})
         if node["spec"].get("unschedulable"):
             taints.append({"key": _CORDONED, "effect": "NoSchedule"})

@@ -6,16 +6,9 @@ import contextlib
 from typing import Final
 
 from dra_core.errors import ApiNotFound
+from dra_core.wire.pods import has_condition, has_ended, is_deleting
 from dra_sandbox.client import JSON, AsyncApiClient, Informers, Key, key, object_path
-from dra_sandbox.objects import (
-    PODS,
-    ControlledObjects,
-    controller_of,
-    controller_reference,
-    is_deleting,
-    is_finished,
-    is_ready,
-)
+from dra_sandbox.objects import PODS, ControlledObjects, controller_of, controller_reference
 from dra_sandbox.reconciling import Reconciler
 
 REPLICA_SETS: Final = "/apis/apps/v1/replicasets"
@@ -45,7 +38,7 @@ class ReplicaSets:
         replica_set = self._sets.objects.get(name)
         if replica_set is None or is_deleting(replica_set):
             return
-        pods = [pod for pod in self._controlled.of(replica_set) if not is_finished(pod)]
+        pods = [pod for pod in self._controlled.of(replica_set) if not has_ended(pod)]
         pods = [pod for pod in pods if not is_deleting(pod)]
         wanted = replica_set["spec"].get("replicas", 1)
         for _ in range(wanted - len(pods)):
@@ -63,7 +56,7 @@ class ReplicaSets:
                 self._pods.store(answer)
 
     async def _update_status(self, replica_set: JSON, pods: list[JSON]) -> None:
-        ready = sum(map(is_ready, pods))
+        ready = sum(has_condition(pod, "Ready") for pod in pods)
         status = {
             "replicas": len(pods),
             "fullyLabeledReplicas": len(pods),
@@ -88,4 +81,4 @@ def _pod(replica_set: JSON) -> JSON:
 
 
 def _deletion_order(pod: JSON) -> tuple[bool, bool, str]:
-    return bool(pod["spec"].get("nodeName")), is_ready(pod), pod["metadata"]["name"]
+    return bool(pod["spec"].get("nodeName")), has_condition(pod, "Ready"), pod["metadata"]["name"]

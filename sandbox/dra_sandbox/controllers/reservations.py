@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dra_core.errors import ApiNotFound
+from dra_core.wire.pods import is_deleting
 from dra_sandbox.client import JSON, AsyncApiClient, Informers, Key, key, object_path
 from dra_sandbox.objects import (
     CLAIMS,
@@ -10,7 +11,6 @@ from dra_sandbox.objects import (
     PODS,
     claim_names,
     controller_of,
-    is_deleting,
     is_done,
     reserved_for,
 )

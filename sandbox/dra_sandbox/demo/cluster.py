@@ -7,6 +7,7 @@ from typing import Final
 
 from dra_core.allocation.placement.nodes import devices_requests
 from dra_core.wire import reduced
+from dra_core.wire.pods import is_deleting, phase_of
 from dra_sandbox.demo.steps import StepPrinter
 from dra_service.kube.client import JSON, ApiClient
 
@@ -83,7 +84,7 @@ class Cluster:
         found = {}
         for pod in self.list(self.pods_path):
             metadata, status = pod["metadata"], pod.get("status") or {}
-            running = status.get("phase") == "Running" and "deletionTimestamp" not in metadata
+            running = phase_of(pod) == "Running" and not is_deleting(pod)
             if running and metadata["name"].startswith(prefix):
                 (generated,) = status["resourceClaimStatuses"]
                 claim = claims.get(generated["resourceClaimName"], {})

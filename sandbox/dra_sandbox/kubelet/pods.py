@@ -11,6 +11,7 @@ from typing import Final
 import structlog
 
 from dra_core.errors import ApiConflict, ApiError, ApiNotFound, DraError
+from dra_core.wire.pods import has_ended, is_deleting
 from dra_sandbox import containers
 from dra_sandbox.client import (
     JSON,
@@ -25,7 +26,7 @@ from dra_sandbox.kubelet import cdi, runtime, statuses
 from dra_sandbox.kubelet.claims import Claims, cdi_ids
 from dra_sandbox.kubelet.health import HealthCache
 from dra_sandbox.kubelet.plugins import PreparedDevice
-from dra_sandbox.objects import PODS, is_deleting, is_finished
+from dra_sandbox.objects import PODS
 
 _log = structlog.get_logger(__name__)
 
@@ -85,7 +86,7 @@ class Pods:
             if task is not None:
                 task.cancel()
             self._tasks[uid] = self._group.create_task(self._end(pod, task), name="end")
-        elif task is None and not is_finished(pod):
+        elif task is None and not has_ended(pod):
             self._tasks[uid] = self._group.create_task(self._run(pod), name="start")
         if kind == "DELETED":
             self._tasks.pop(uid, None)
@@ -104,7 +105,7 @@ class Pods:
             (pod, task)
             for pod in self._informer.objects.values()
             if (task := self._tasks.get(pod["metadata"]["uid"])) and task.get_name() == "start"
-            if not is_finished(pod)
+            if not has_ended(pod)
         ]
         for _, task in pods:
             task.cancel()
@@ -245,7 +246,7 @@ class Pods:
         current = self._informer.objects.get(key(pod))
         if current is None or current["metadata"]["uid"] != pod["metadata"]["uid"]:
             return
-        if current["metadata"].get("finalizers") and not is_finished(current):
+        if current["metadata"].get("finalizers") and not has_ended(current):
             await self._set_status(current, statuses.killed(current))
 
     async def _unprepare(self, pod: JSON) -> None:

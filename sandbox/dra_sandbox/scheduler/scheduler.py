@@ -20,9 +20,10 @@ from dra_core.errors import ApiError, ApiNotFound, DraError, InvalidValue
 from dra_core.model.claims import PODS_MAX
 from dra_core.schema.servers import Server
 from dra_core.wire import claim_from_json, reduced
+from dra_core.wire.pods import has_ended, is_deleting
 from dra_sandbox.client import JSON, STRATEGIC_PATCH, AsyncApiClient, Informers, Key, key, now
 from dra_sandbox.events import record_event
-from dra_sandbox.objects import CLAIMS, PODS, is_finished, is_reserved_for, reserved_for
+from dra_sandbox.objects import CLAIMS, PODS, is_reserved_for, reserved_for
 from dra_sandbox.reconciling import Reconciler
 from dra_sandbox.scheduler.binding import SCHEDULER_NAME, Binder
 from dra_sandbox.scheduler.cluster import Cluster
@@ -70,7 +71,7 @@ class Scheduler:
 
     def _pod_changed(self, kind: str, pod: JSON) -> None:
         node = pod["spec"].get("nodeName")
-        ended = is_finished(pod)
+        ended = has_ended(pod)
         if node or ended or kind == "DELETED":
             self._binding.discard(pod["metadata"]["uid"])
             self._waiting.discard(key(pod))
@@ -255,7 +256,7 @@ def _is_pending(pod: JSON) -> bool:
     spec = pod["spec"]
     return (
         not spec.get("nodeName")
-        and "deletionTimestamp" not in pod["metadata"]
+        and not is_deleting(pod)
         and not spec.get("schedulingGates")
         and spec.get("schedulerName", SCHEDULER_NAME) == SCHEDULER_NAME
     )

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 from urllib.parse import quote
 
+from dra_core import times
 from dra_core.errors import printable
 from dra_service.kube.client import JSON, ApiClient
 
@@ -50,7 +51,7 @@ def post_event(api: ApiClient, event: JSON) -> None:
 
 
 def micro_time() -> str:
-    return dt.datetime.now(dt.UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+    return times.micro_text(dt.datetime.now(dt.UTC))
 
 
 def truncate(text: str) -> str:

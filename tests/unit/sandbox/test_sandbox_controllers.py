@@ -11,7 +11,6 @@ import pytest
 
 from dra_core.errors import ApiConflict
 from dra_core.schema.servers import server
-from dra_sandbox.apiserver.selection import matches
 from dra_sandbox.controllers.claim_templates import claim_of
 from dra_sandbox.controllers.disruption import budget_status
 from dra_sandbox.kubelet.claims import Claims
@@ -52,21 +51,6 @@ def test_how_many_pods_a_budget_allows_to_evict(
     assert status["disruptedPods"] == {"a": "2026-01-01T11:59:00Z"}
     assert (status["currentHealthy"], status["desiredHealthy"]) == (3, desired)
     assert status["disruptionsAllowed"] == allowed
-
-
-def test_label_selectors() -> None:
-    labels = {"app": "a"}
-    assert matches({}, labels)
-    assert not matches(None, labels)
-    assert matches({"matchLabels": {"app": "a"}}, labels)
-    for operator, values, expected in (
-        ("In", ["a"], True),
-        ("NotIn", ["a"], False),
-        ("Exists", None, True),
-        ("DoesNotExist", None, False),
-    ):
-        expression = {"key": "app", "operator": operator, "values": values}
-        assert matches({"matchExpressions": [expression]}, labels) is expected
 
 
 def test_a_failed_key_is_retried_and_does_not_delay_others() -> None:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from dra_core.model.nodes import NodeSelector, NodeSelectorRequirement, NodeSelectorTerm
+from dra_core.model.nodes import NodeSelector, NodeSelectorTerm
 from dra_core.wire import JSON
+from dra_core.wire.label_selectors import holds
 
 #: The labels of a placeholder Node. It is compared by identity, to tell it from empty labels.
 _UNKNOWN: Final[JSON] = {}
@@ -36,28 +37,8 @@ def _matches(term: NodeSelectorTerm, node: Mapping[str, Any]) -> bool:
     labels = node["metadata"].get("labels")
     fields = {"metadata.name": node["metadata"]["name"]}
     return bool(term.match_expressions or term.match_fields) and all(
-        holds(requirement, values or {})
+        holds(requirement.key, requirement.operator, requirement.values, values or {})
         for requirements, values in ((term.match_expressions, labels), (term.match_fields, fields))
         if values is not _UNKNOWN
         for requirement in requirements
     )
-
-
-def holds(requirement: NodeSelectorRequirement, labels: Mapping[str, str]) -> bool:
-    """Returns whether the labels meet one requirement of a selector."""
-    value = labels.get(requirement.key)
-    match requirement.operator:
-        case "In":
-            return value in requirement.values
-        case "NotIn":
-            return value not in requirement.values
-        case "Exists":
-            return value is not None
-        case "DoesNotExist":
-            return value is None
-    try:
-        number = int(value or "")
-        limit = int(requirement.values[0])
-    except (ValueError, IndexError):
-        return False
-    return number > limit if requirement.operator == "Gt" else number < limit
