@@ -46,7 +46,7 @@ def test_a_huge_file_is_refused_by_its_size(huge, command, limit):
 
 
 def test_a_huge_configuration_of_containerd_is_refused(huge, tmp_path):
-    result = dra("doctor", "--kubelet-root", tmp_path, "--containerd-config", huge)
+    result = dra("doctor", "--node", "--kubelet-root", tmp_path, "--containerd-config", huge)
     assert "larger than 16 MiB" in result.err
 
 

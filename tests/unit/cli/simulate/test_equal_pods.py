@@ -66,17 +66,20 @@ def test_a_pod_that_fits_is_not_taken_for_one_that_does_not(part, difference):
     assert text.startswith("1 of 2 evicted pods would find no device")
 
 
-def test_counting_the_room_beside_a_fabric_is_linear():
-    def cost(nodes):
+def test_the_cost_of_a_node_does_not_grow_with_the_room_on_a_fabric():
+    def cost(nodes, room):
         objects = [item for number in range(nodes) for item in node(f"n{number}", 0)]
-        fabric = builders.resource_slice("fabric", *(builders.device(f"d{n}") for n in range(20)))
+        fabric = builders.resource_slice("fabric", *(builders.device(f"d{n}") for n in range(room)))
         del fabric["spec"]["nodeName"]
         fabric["spec"]["allNodes"] = True
         objects += [fabric, template(), workload()]
-        assert "room for 20" in simulate(objects).out
+        assert f"room for {room}" in simulate(objects).out
         return work.steps(lambda: simulate(objects))
 
-    assert cost(30) < 3 * cost(3)
+    def cost_of_20_nodes(room):
+        return cost(25, room) - cost(5, room)
+
+    assert cost_of_20_nodes(room=20) < 3 * cost_of_20_nodes(room=2)
 
 
 def test_workloads_that_differ_have_their_own_room():

@@ -216,6 +216,32 @@ def test_a_device_that_is_rejected_again_without_causes_does_not_block_others(
         assert harness.api.names("a") == [f"d-{n}" for n in range(4)]
 
 
+def test_a_refused_slice_leaves_the_pool_complete_and_goes_first_in_the_next_generation(
+    harness: PublisherInMemory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(layout, "MAX_DEVICES", 1)
+    harness.publish(pool("a", *numbered(3)))
+    published = copied(harness.api.items)
+
+    def refuse_the_last_slice(body: Any) -> None:
+        if body["spec"]["devices"][0]["name"] == "d-2":
+            error = ApiForbidden("a policy")
+            error.status = 403
+            raise error
+
+    harness.api.check = refuse_the_last_slice
+    harness.publish(pool("a", *numbered(2), numbered(3, serial=1)[2]))
+    assert harness.api.items == published
+    harness.now += RETRY_INTERVAL
+    harness.publish(pool("a", *numbered(3, serial=2)))
+    assert harness.api.items == published
+
+    harness.api.check = lambda _: None
+    harness.now += RETRY_INTERVAL
+    harness.step()
+    assert [d["attributes"]["serial"] for d in harness.api.devices("a")] == [{"int": 2}] * 3
+
+
 def test_rejected_devices_are_retried_after_an_upgrade_of_the_server(
     harness: PublisherInMemory,
 ) -> None:

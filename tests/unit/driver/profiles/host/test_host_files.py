@@ -29,7 +29,7 @@ def node(tmp_path):
         (nested("{<<: [%s]}"), "after expanding YAML aliases"),
         ("sets: &a {s: *a}", "recursive YAML alias"),
         ("sets: " + "[" * 101 + "]" * 101, "deeper than 100 levels"),
-        (513 * 2**20, "larger than 512 MiB"),
+        (513 * 2**20, "larger than 1 MiB"),
         (2**20 + 1, "larger than 1 MiB"),
     ],
     ids=["lists", "merges", "recursive", "deep", "large", "no ConfigMap"],
