@@ -85,7 +85,7 @@ class Latch:
     def of_cordon(cls, data: Mapping[str, Any]) -> Self:
         """Rebuilds a latch from the copy in its cordon's annotation.
 
-        If there is no valid copy, as in cordons of earlier releases, the cordon's spec is used.
+        For a cordon without a valid copy, its spec is used.
         """
         try:
             latch = cls.read(json.loads(annotation_of(data, _LATCH)))

@@ -43,14 +43,13 @@ def repairs(observed: Observed) -> list[Repair]:
 
 
 def _completed(repair: Repair, observed: Observed) -> Repair:
-    """Fills in the fields that a restore, a rollback or an earlier release has left out."""
+    """Fills in the fields that a restore has lost, or that an older format lacks."""
     maintenance = observed.maintenances.get(repair.name)
     if maintenance and repair.maintenance_uid:  # a restored maintenance has a new UID
         repair = replace(repair, maintenance_uid=maintenance["metadata"]["uid"])
     record = observed.records.get(repair.name)
-    if record and record.is_of_node:  # an operator rollback drops this flag from the status
+    if record and record.is_of_node:  # an older format of the status lacks this flag
         repair = repair.with_fault(is_of_node=True)
-    # Only the entries of earlier releases lack a start time.
     if repair.started_at:
         return repair
     repair = replace(repair, started_at=created_at(maintenance) if maintenance else repair.since)
@@ -58,9 +57,9 @@ def _completed(repair: Repair, observed: Observed) -> Repair:
 
 
 def _upgraded(repair: Repair, record: DeviceRepair | None) -> Repair:
-    """Converts a status entry that an earlier release has written.
+    """Converts a status entry without ``startedAt``.
 
-    After a rollback, the record still has the fields that the earlier release dropped.
+    If the repair has a record, that can have the fields which the entry lacks.
     """
     if record and (progress := record.progress):
         repair = replace(
@@ -71,7 +70,7 @@ def _upgraded(repair: Repair, record: DeviceRepair | None) -> Repair:
             successor=progress.successor,
             replaced_by=progress.replaced_by,
         )
-    if repair.is_open:  # that release overwrote the UUID with a replacement card's
+    if repair.is_open:  # such an entry can have the UUID of a replacement card
         repair = replace(repair, uuid=repair.selectors[0].uuid or repair.uuid)
     if repair.phase in (Phase.DRAINING, Phase.REPAIRING, Phase.RESTARTING):
         repair = repair.with_attempt(repaired_at=None)  # it was left from the previous attempt

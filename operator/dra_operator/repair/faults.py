@@ -133,7 +133,7 @@ class Fault:
 
 def needs_reset(symptoms: Sequence[Symptom]) -> bool:
     """Returns whether there is a fault beside those for which the node reboots."""
-    # Earlier releases have latched one alert once for each item of the policy that it matches.
+    # A stored latch can have one alert once for each item of the policy that it matches.
     for_reboot = {item.text for item in symptoms if item.needs is Remedy.REBOOT}
     return any(item.text not in for_reboot for item in symptoms)
 

@@ -6,7 +6,8 @@ generic-device-plugin, whose devices consist of one match for each of several pa
 
 Start with ``driver``. It reads the configuration (``sets``), finds the matching hardware
 (``devices``), names it (``names``, ``history``), and decides what to publish (``offers``).
-``containers`` builds the container edits for a claim.
+``containers`` builds the container edits for a claim, and ``old_histories`` converts the names of
+older formats.
 """
 
 from dra_driver.profiles.host.driver import HostProfile
