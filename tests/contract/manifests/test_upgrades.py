@@ -200,7 +200,7 @@ def test_no_changed_value_deletes_what_users_wrote(cluster, released):
         check_objects(cluster)
 
     cluster.kubectl(
-        *documented("docs/reference/earlier-releases.md", r"kubectl (annotate .*resource-policy.*)")
+        *documented("CHANGELOG.md", r"kubectl (annotate .*resource-policy.*)")
     )
     helm.run(cluster, "rollback", "dragoman", "1")
     check_objects(cluster)
@@ -244,7 +244,7 @@ def test_an_upgrade_works_after_the_move_to_helm_of_338e6bd(cluster, released, t
     upgrade(
         cluster,
         "new",
-        *documented("docs/reference/earlier-releases.md", r"helm upgrade .* (--server-side\S*)"),
+        *documented("CHANGELOG.md", r"helm upgrade .* (--server-side\S*)"),
     )
     upgrade(cluster, "newer", driver={"resources": {"requests": {"cpu": "30m"}}})
     assert roll_out(cluster) == {"image:newer"}
