@@ -2,9 +2,10 @@
 
 import pytest
 
-from dra_core.control.maintenance import ADDED, PATH
+from dra_cli.commands import drain, drain_progress
+from dra_core.control.maintenance import ADDED, PARTITIONS_LEFT, PATH, Maintenance
 from dra_testing.objects.builders import device
-from dra_testing.operator.drain_commands import board, item, partition
+from dra_testing.operator.drain_commands import DRIVER, board, item, partition
 
 B0 = {"b0", "b0-r0", "b0-r1"}
 B1 = {"b1", "b1-r0", "b1-r1"}
@@ -122,6 +123,25 @@ def test_a_repeated_drain_of_0_12_0_is_completed_with_its_options(lab):
         assert options.items() <= spec.items()
     lab.run("undrain b0")
     assert lab.devices() == {}
+
+
+@pytest.mark.parametrize(("left", "is_printed"), [("b0-r0", False), ("b1-r0", True)])
+def test_a_region_in_another_part_is_not_said_to_stay_in_service(
+    lab, monkeypatch, left, is_printed
+):
+    detail = f"{PARTITIONS_LEFT} {DRIVER}/n1/{left}"
+
+    def follow(client, parts, timeout):
+        for stored in lab.api.ok("GET", PATH)["items"]:
+            part = Maintenance.read(stored)
+            status = {"phase": "Done", "message": "drained", "devices": 1, "details": [detail]}
+            status |= {"observedGeneration": part.generation, "answered": part.asked}
+            lab.api.ok("PATCH", f"{PATH}/{part.name}/status", {"status": status})
+        return drain_progress.follow(client, parts, timeout)
+
+    monkeypatch.setattr(drain, "follow", follow)
+    lab.store(RELEASED_NAME, item("b0"))
+    assert (detail in lab.run("drain b0").out) == is_printed
 
 
 def test_the_advice_for_one_board_of_a_completed_drain_spares_the_other_board(lab):
