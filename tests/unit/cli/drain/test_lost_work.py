@@ -33,6 +33,10 @@ def job(lab, retries):
     return {"owner": ("batch/v1", "Job", stored["metadata"]["uid"])}
 
 
+def pod_lists(proxy):
+    return sum(call.path.partition("?")[0] == "/api/v1/pods" for call in proxy.calls)
+
+
 def volume(**empty_dir):
     return {"volumes": [{"name": "data", "emptyDir": empty_dir}]}
 
@@ -125,14 +129,39 @@ def test_a_drain_of_0_12_0_asks_only_about_the_regions_that_it_lacks(lab, used, 
 )
 def test_a_pod_that_tolerates_the_drain_is_lost_only_at_a_deadline(lab, key, commands, status):
     add_policy(lab)
-    lab.add_pod("work", "b0", owner=None, tolerated=[key])
+    lab.add_pod("work", "b0", owner=None, tolerated=[{"key": key}])
     statuses = [lab.dra(command).status for command in commands]
     assert statuses[-1] == status
 
 
-def test_the_preview_spares_the_data_of_a_pod_that_tolerates_the_drain(lab):
-    lab.add_pod("work", "b0", tolerated=[TAINT_KEY], **volume())
-    assert "emptyDir" not in lab.run("drain b0 --dry-run=client").out
+@pytest.mark.parametrize("command", ["drain b0", "repair start b0"])
+def test_a_toleration_without_a_value_does_not_keep_its_pod(lab, command):
+    """The default operator is Equal, and the taint's value is the name of the maintenance."""
+    add_policy(lab)
+    lab.add_pod("work", "b0", owner=None, tolerated=[{"key": TAINT_KEY, "operator": "Equal"}])
+    assert lab.dra(command).status == 1
+    assert not has_begun(lab)
+    assert "evicted pod" in lab.run("drain b0 --dry-run=client").out
+
+
+@pytest.mark.parametrize(
+    ("flags", "is_lost"), [("", False), ("--deadline=1h", True), ("--deadline=1h --no-evict", True)]
+)
+def test_the_preview_loses_the_work_of_a_tolerant_pod_only_at_a_deadline(lab, flags, is_lost):
+    lab.add_pod("work", "b0", tolerated=[{"key": TAINT_KEY}], **volume(), **job(lab, retries=0))
+    preview = lab.run(f"drain b0 --dry-run=client {flags}").out
+    assert ("emptyDir" in preview) == is_lost
+    assert ("would fail for good" in preview) == is_lost
+
+
+def test_the_preview_lists_the_pods_once_for_its_losses_and_once_for_its_forecast(lab, tmp_path):
+    lab.add_pod("work", "b0", **volume())
+    with contextlib.closing(FaultProxy(lab.kubeconfig, tmp_path)) as proxy:
+        lab.kubeconfig = proxy.kubeconfig
+        lab.run("cordon b0 --dry-run=client")
+        for_cordon = pod_lists(proxy)
+        lab.run("drain b0 --dry-run=client")
+        assert pod_lists(proxy) - for_cordon == for_cordon + 1
 
 
 def test_a_policy_that_lets_pods_finish_needs_no_yes(lab):

@@ -128,9 +128,12 @@ def test_a_limit_range_that_would_cost_a_neighbour_refuses_the_policy():
     assert "the critical holder pod would request 100m cpu" in cluster.status["message"]
 
 
-def test_no_pause_begins_if_the_claim_of_a_client_could_not_be_allocated_again():
+@pytest.mark.parametrize(
+    "tolerations", [[], [{"key": "dragoman.internal/maintenance"}]], ids=["none", "no value"]
+)
+def test_no_pause_begins_if_the_claim_of_a_client_could_not_be_allocated_again(tolerations):
     cluster = FleetSimulation()
-    cluster.exporter_tolerations = []
+    cluster.exporter_tolerations = tolerations
     cluster.change()
     cluster.run(1)
     assert "no pause could begin on node node: the client nvidia/exp" in cluster.status["message"]
