@@ -36,6 +36,8 @@ def _texts(source: Source) -> Iterator[tuple[str, str | InvalidValue]]:
     if isinstance(source, list | tuple):
         for part in source:
             yield from _texts(part)
+    elif source == "":  # as a path, it would be the current directory
+        raise InvalidValue("cannot apply an empty string; use YAML text or a path")
     elif isinstance(source, str) and ("\n" in source or source.startswith("{")):
         yield "the text", source
     elif isinstance(source, str | os.PathLike):

@@ -87,3 +87,11 @@ def test_the_string_data_of_a_secret_becomes_its_data(sandbox):
 def test_what_cannot_be_applied_is_named(sandbox, source, message):
     with pytest.raises(InvalidValue, match=message):
         sandbox.apply(source)
+
+
+def test_an_empty_string_is_not_the_current_directory(sandbox, tmp_path, monkeypatch):
+    (tmp_path / "a.yaml").write_text(CLASS.replace("name: a", "name: unwanted"))
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(InvalidValue, match="cannot apply an empty string"):
+        sandbox.apply("")
+    assert "unwanted" not in [item["metadata"]["name"] for item in sandbox.objects("deviceclasses")]
