@@ -131,9 +131,9 @@ def _settings(program: str, *more: str) -> str:
         "A setting is a flag, an environment variable, or a key in the YAML file of `--config`, in "
         "this order of precedence. The key is the name of the flag without `--`. A flag that can "
         "be repeated is a list in the file, and has values separated by spaces in the variable.",
-        "Text in the file arrives as it is written, also `0403`, `1.10` or `0000:17:00.0`. There "
-        "are two exceptions, which quotes prevent: a boolean such as `yes` or `off` becomes `True` "
-        "or `False`, and `0x10de` becomes `4318`, with a warning.",
+        "A value in the file means what it means in the flag: it arrives as it is written, also "
+        "`yes`, `0403`, `0x10de` or `0000:17:00.0`. A repeated key is an error, but a key may "
+        "override one that `<<` has merged.",
         "## Settings",
         table(["Flag and variable", "Default", "Meaning"], rows),
         *more,

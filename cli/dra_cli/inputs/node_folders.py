@@ -56,6 +56,7 @@ def read_containerd(path: Path, cdi: Sequence[Path]) -> Containerd:
     """
     try:
         content = limited_files.read(path, input_limits.MAX_OTHER_SIZE)
+        # containerd reads only UTF-8.
         plugins = tomllib.loads(content.decode()).get("plugins", {})
     except limited_files.FileTooLarge as error:
         raise InvalidValue(f"{path}: {error.strerror}; name containerd's config.toml") from error

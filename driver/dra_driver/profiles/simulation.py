@@ -35,11 +35,12 @@ def number(maximum: int) -> Callable[[str], int]:
 
 
 def yes(text: str) -> bool:
-    """Parses a boolean option."""
-    # A YAML file turns yes and no into booleans.
-    if text.lower() not in ("yes", "no", "true", "false"):
-        raise ValueError("expected yes or no")
-    return text.lower() in ("yes", "true")
+    """Parses a yes-or-no option."""
+    if text.lower() in ("yes", "true", "on"):
+        return True
+    if text.lower() in ("no", "false", "off"):
+        return False
+    raise ValueError("expected yes or no")
 
 
 def _variables(text: str) -> str:

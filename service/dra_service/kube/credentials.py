@@ -168,7 +168,10 @@ class Credentials:
         if not file:
             return token
         try:
-            token = _read(file).decode().strip() or token
+            text = limited_files.read_text(Path(file), input_limits.MAX_OTHER_SIZE)
+            token = text.strip() or token
+        except (limited_files.FileTooLarge, limited_files.NotText) as error:
+            raise ValueError(f"{file}: {error.strerror}") from error
         except OSError:
             if not token:
                 raise

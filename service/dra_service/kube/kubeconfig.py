@@ -15,7 +15,7 @@ import yaml
 
 from dra_core import input_limits
 from dra_core.errors import InvalidValue
-from dra_service import limited_files
+from dra_service import limited_files, yaml_checks
 
 Entry = Mapping[str, Any]
 
@@ -39,24 +39,8 @@ _REPLACES: Final = {
 }
 
 
-class LimitedLoader(_SafeLoader):  # type: ignore[misc]
-    """A safe YAML loader that raises ValueError if aliases would make a file too large."""
-
-    def __init__(self, content: bytes) -> None:
-        super().__init__(content)
-        self._aliased = input_limits.Aliased()
-
-    def construct_document(self, node: yaml.Node) -> Any:
-        if reason := input_limits.excess_of_node(node, self._aliased):
-            raise ValueError(reason)
-        return super().construct_document(node)
-
-    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
-        try:
-            return super().construct_object(node, deep)
-        except (AttributeError, LookupError, ValueError) as error:  # as for `!!bool a`
-            problem = "the value does not fit its tag"
-            raise yaml.MarkedYAMLError(problem=problem, problem_mark=node.start_mark) from error
+class LimitedLoader(yaml_checks.Limited, _SafeLoader):  # type: ignore[misc]
+    """The loader for kubectl's own files."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,7 +195,7 @@ def _load(paths: list[Path]) -> _Files:
     merged = _Files()
     for path in paths:
         try:
-            text = limited_files.read(path, input_limits.MAX_CONFIG_SIZE)
+            text = limited_files.read_text(path, input_limits.MAX_CONFIG_SIZE)
             content = next(yaml.load_all(text, LimitedLoader), None) or {}
             _merge(merged, content, path.absolute().parent)
         except OSError as error:

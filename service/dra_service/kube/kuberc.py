@@ -38,8 +38,8 @@ def check_plugin(command: str, given: Path | None) -> None:
 
 
 def _preferences(file: Path) -> Entry:
-    content = limited_files.read(file, input_limits.MAX_OTHER_SIZE)
-    documents = [item for item in yaml.load_all(content, LimitedLoader) if item is not None]
+    text = limited_files.read_text(file, input_limits.MAX_OTHER_SIZE)
+    documents = [item for item in yaml.load_all(text, LimitedLoader) if item is not None]
     for item in (item for item in documents if isinstance(item, dict)):
         if item.get("kind") == "Preference" and item.get("apiVersion") in _VERSIONS:
             return item if item["apiVersion"] == _VERSIONS[0] else {}

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import yaml
 
+from dra_core import input_limits
+from dra_service import limited_files
 from dra_service.kube.kubeconfig import LimitedLoader
 
 _STRING = "tag:yaml.org,2002:str"
@@ -27,7 +29,8 @@ def provider_config(path: Path, user: str) -> Iterator[dict[str, str]]:
         lock.touch(exist_ok=False)
         stack.callback(lock.unlink, missing_ok=True)
         with file.open("r+b") as current:
-            documents, config = _parse(current.read(), user)
+            text = limited_files.text_of(current, input_limits.MAX_CONFIG_SIZE)
+        documents, config = _parse(text, user)
         descriptor, name = tempfile.mkstemp(dir=file.parent, prefix=f".{file.name}.")
         stack.callback(Path(name).unlink, missing_ok=True)
         new = stack.enter_context(os.fdopen(descriptor, "wb"))
@@ -49,10 +52,10 @@ def provider_config(path: Path, user: str) -> Iterator[dict[str, str]]:
             Path(name).replace(file)
 
 
-def _parse(content: bytes, user: str) -> tuple[list[yaml.Node], yaml.Node]:
+def _parse(text: str, user: str) -> tuple[list[yaml.Node], yaml.Node]:
     """Returns nodes and no values, so that each other value is written as it was read."""
     try:
-        documents = list(yaml.compose_all(content, LimitedLoader))
+        documents = list(yaml.compose_all(text, LimitedLoader))
         users = {_field(item, "name").value: item for item in _field(documents[0], "users").value}
         return documents, _field(users[user], "user", "auth-provider", "config")
     except (yaml.YAMLError, LookupError, TypeError, ValueError) as error:

@@ -12,7 +12,7 @@ from typing import Any, Final
 import yaml
 
 from dra_core import input_limits
-from dra_service import limited_files
+from dra_service import limited_files, yaml_checks
 
 #: The fields that hold numbers or booleans. Any other scalar is text, such as the 0 in ``name: 0``.
 _NOT_TEXT: Final = frozenset(
@@ -67,13 +67,8 @@ def _check_unique(keys: Sequence[str]) -> None:
             raise ValueError(f"an object has the key {key!r} {count} times")
 
 
-class _Loader(yaml.SafeLoader):
+class _Loader(yaml_checks.Limited, yaml.SafeLoader):
     ESCAPE_REPLACEMENTS = _ESCAPES  # type: ignore[misc]
-
-    def construct_document(self, node: yaml.Node) -> Any:
-        if reason := input_limits.excess_of_node(node, input_limits.Aliased()):
-            raise ValueError(reason)
-        return super().construct_document(node)
 
     def compose_mapping_node(self, anchor: dict[Any, yaml.Node]) -> yaml.MappingNode:
         node = super().compose_mapping_node(anchor)
@@ -92,7 +87,7 @@ class _Loader(yaml.SafeLoader):
         text = str(super().construct_scalar(node))
         if _SURROGATE.search(text):
             line = node.start_mark.line + 1
-            raise ValueError(f"line {line} escapes a surrogate; write the character in UTF-8")
+            raise yaml.YAMLError(f"line {line} escapes a surrogate; write the character in UTF-8")
         return text
 
 
@@ -108,5 +103,3 @@ def _as_yaml(content: bytes) -> Any:
         return next(yaml.load_all(content, _Loader), None)
     except (yaml.YAMLError, RecursionError) as error:
         raise ValueError(" ".join(str(error).split())) from error
-    except (AttributeError, LookupError, TypeError) as error:  # as for `!!bool a`
-        raise ValueError("a value does not fit its YAML tag") from error

@@ -222,7 +222,6 @@ WRONG_KINDS: dict[str, str] = {
     "cdi-dir: {a: b}": "cdi-dir",
     "kubeconfig: [a]": "kubeconfig",
     "driver-name: [a]": "driver",
-    "driver-name: true": "driver",
     "profile: [gpu]": "profile",
     "pod-uid: [a]": "pod",
     "http-address: [a]": "http-address",

@@ -22,8 +22,8 @@ class Mine:
 
     def __init__(self, context):
         self.options = dict(context.options())
-        assert int(self.options.pop("vendor")) == 0x10DE
-        assert self.options.pop("shared") == "True"
+        assert self.options.pop("vendor") == "0x10de"
+        assert self.options.pop("shared") == "yes"
 
     def pools(self):
         waits = {"binding_conditions": ("Up",), "binding_failure_conditions": ("Down",)}
@@ -112,7 +112,6 @@ def operator(sandbox, folder, member):
 def test_options_arrive_as_they_are_written(sandbox):
     attributes = devices(sandbox)["plain"]["attributes"]
     assert {name: value["string"] for name, value in attributes.items()} == OPTIONS
-    assert "option vendor: 0x10de is read as 4318; quote it" in sandbox.log(LOG)
 
 
 def test_a_string_is_no_tuple_of_conditions(sandbox):

@@ -199,9 +199,7 @@ def test_no_changed_value_deletes_what_users_wrote(cluster, released):
         upgrade(cluster, "new", **values)
         check_objects(cluster)
 
-    cluster.kubectl(
-        *documented("CHANGELOG.md", r"kubectl (annotate .*resource-policy.*)")
-    )
+    cluster.kubectl(*documented("CHANGELOG.md", r"kubectl (annotate .*resource-policy.*)"))
     helm.run(cluster, "rollback", "dragoman", "1")
     check_objects(cluster)
 

@@ -113,7 +113,7 @@ def test_the_token_is_read_anew_and_never_shown(server, tmp_path):
     token.write_bytes(b"\xef\xbb\xbffirst\r\n")
     source = prometheus.Prometheus(server.url, token, None, CLOCK)
     ask(source)
-    token.write_text("second")
+    token.write_text("second", "utf-16")
     ask(source)
     token.write_text("Bearer third")
     assert ask(source).problem("Xid") == f"--prometheus-token-file {token} must contain one token"
