@@ -202,7 +202,8 @@ def _load(paths: list[Path]) -> _Files:
             raise refusal(path, error.strerror) from error
         except yaml.MarkedYAMLError as error:  # its text would show a line, which may be a token
             line = error.problem_mark.line + 1 if error.problem_mark else 1
-            raise refusal(path, f"line {line} is not valid YAML") from error
+            hint = yaml_checks.paste_hint(text)
+            raise refusal(path, f"line {line} is not valid YAML{hint}") from error
         except (yaml.YAMLError, RecursionError, ValueError) as error:
             raise refusal(path, str(error).strip().splitlines()[0]) from error
         merged.origins = dict.fromkeys(merged.entries["user"], path.absolute()) | merged.origins

@@ -164,6 +164,11 @@ def test_what_a_copy_brings_along_is_named(text, cause, tmp_path):
         sets.read(tmp_path / "sets.yaml")
 
 
+def test_a_pasted_kubeconfig_gets_the_same_hint(tmp_path):
+    (tmp_path / "config").write_text("```yaml\nkind: Config\n```\n")
+    assert "line 1 is a code fence" in dra("devices", "--kubeconfig", tmp_path / "config").err
+
+
 @pytest.mark.parametrize("encoding", ["utf-16", "utf-8-sig"])
 def test_device_sets_as_windows_saves_them(encoding, tmp_path):
     (tmp_path / "sets.yaml").write_bytes("domain: a.example\r\nsets: {}\r\n".encode(encoding))
