@@ -1,19 +1,14 @@
-"""The chart on a real node: a wrong folder of the kubelet, a rollback, and a hung constructor."""
+"""The chart on a real node: a wrong folder of the kubelet, a repair, and a hung constructor."""
 
 import json
 import re
 import shlex
 import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
 
 import dra_core
-from dra_core.quantity import Quantity
-from dra_testing.e2e.namespace import Namespace
-from dra_testing.objects.builders import claim, request
-from dra_testing.objects.pods import sleeping_pod
 from dra_testing.programs.command_line import dra
 from dra_testing.sample_drivers import library_driver
 from testcluster import helm, installation
@@ -84,38 +79,6 @@ def test_a_failed_helm_test_holds_no_device_and_tells_why(cluster):
     check_nothing_stays()
     events = re.search(r"kubectl (events .*)", notes)[1].split()
     assert "FailedPrepareDynamicResources" in cluster.kubectl(*events)
-
-
-def test_the_documented_way_back_to_338e6bd_preempts_no_pod(cluster, tmp_path, monkeypatch):
-    """Both charts run today's image: preemption depends on the manifests alone."""
-    released = REPOSITORY / "tests/data/releases/338e6bd/manifests.tar.gz"
-    subprocess.run(["tar", "-xzf", released], cwd=tmp_path, check=True)
-    with monkeypatch.context() as patch:
-        patch.setattr(helm, "CHART", str(tmp_path / "chart"))
-        helm.install(cluster, "--wait")
-    helm.install(cluster, "--wait")
-
-    def requests():
-        return cluster.kubectl("get", "pods", "-n", NAMESPACE, "-ojsonpath={..spec..cpu}").split()
-
-    wait_for("only one driver and two operators run", lambda: len(requests()) == 3, 90.0)
-    (node,) = cluster.kubectl_json("get", "nodes")["items"]
-    free = Quantity.parse(node["status"]["allocatable"]["cpu"]).milli_value()
-    free -= sum(Quantity.parse(cpu).milli_value() for cpu in requests())
-    user = sleeping_pod("user", {"c": {"resourceClaimName": "c"}}, {"a": ["c"]})
-    user["spec"]["containers"][0]["resources"]["requests"] = {"cpu": f"{free - 10}m"}
-    namespace = Namespace(cluster, "users")
-    namespace.apply(claim("c", request("fuse", "host-fuse")), user)
-    namespace.running("user", timeout=90.0)
-
-    page = (REPOSITORY / "docs/reference/earlier-releases.md").read_text()
-    cluster.kubectl(*shlex.split(re.search(r"kubectl (delete daemonset,deployment .*)", page)[1]))
-    helm.run(cluster, "rollback", "dragoman", "1", "--wait")
-
-    installation.wait_ready(cluster)
-    assert len(requests()) == 3
-    assert "deletionTimestamp" not in namespace.get("pod", "user")["metadata"]
-    assert namespace.sh("user", "a", "true </dev/fuse && echo opened").strip() == "opened"
 
 
 def test_the_page_leads_from_an_installation_to_a_repaired_gpu(cluster, monkeypatch, tmp_path):

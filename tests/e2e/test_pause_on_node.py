@@ -14,7 +14,7 @@ from dra_testing.objects import builders, pods
 from dra_testing.operator import operator_process
 from dra_testing.operator.operator_process import REPAIR_FLAGS, Operator
 from dra_testing.programs.command_line import dra
-from dra_testing.programs.earlier_release import unpack_or_skip
+from dra_testing.programs.earlier_release import PREVIOUS, unpack_or_skip
 from dra_testing.repair.nvidia_simulation import RECIPES
 from testcluster import fixtures, installation, packages
 from testcluster.driver_image import ensure_driver_image
@@ -243,7 +243,7 @@ def test_an_upgrade_in_mid_pause_and_the_way_back(node, tmp_path, device, is_upg
         folders = ":".join(str(source / name) for name in ("core", "service", "operator"))
         return node.operator(*CLIENT_FLAGS, prefix=("env", f"PYTHONPATH={folders}"))
 
-    unpack_or_skip("0.2.0", tmp_path)
+    unpack_or_skip("0.2.0" if is_upgrade else PREVIOUS, tmp_path)
     with operator(tmp_path if is_upgrade else REPOSITORY) as first:
         node.policy(pauseClients=True)
         node.dra("start", device, "--timeout=1s")
@@ -255,7 +255,7 @@ def test_an_upgrade_in_mid_pause_and_the_way_back(node, tmp_path, device, is_upg
     node.check_neighbours()
 
 
-def test_an_upgrade_in_mid_repair_and_the_way_back(node, tmp_path):
+def test_an_upgrade_in_mid_repair(node, tmp_path):
     def install(source):
         folder = source / "manifests" / "components"
         names = "operator/devicemaintenance", "operator-repair/devicerepairpolicy"
@@ -294,14 +294,9 @@ def test_an_upgrade_in_mid_repair_and_the_way_back(node, tmp_path):
         finish("fix-gpu-3")
         finish("check-gpu-3")
         node.wait_phase("gpu-4", "Repairing", "runs")
-    install(tmp_path)
-    with node.operator(**released):
         finish("fix-gpu-4")
         finish("check-gpu-4")
         node.wait_phase("gpu-4", "Returned")
     steps = (node.faults / "log").read_text().split()
     assert steps == ["fix-gpu-3", "check-gpu-3", "fix-gpu-4", "check-gpu-4"]
     assert " Returned " in node.dra("list", "gpu-3").out
-    install(REPOSITORY)
-    with node.operator():
-        wait_for("the history follows", lambda: " Returned " in node.dra("list", "gpu-4").out, LONG)

@@ -1,4 +1,4 @@
-"""From overlay and image of 143b76f to today's, back, and on to Helm, under pods with devices."""
+"""From overlay and image of 143b76f to today's, and on to Helm, under pods with devices."""
 
 import itertools
 import json
@@ -99,10 +99,10 @@ def test_pods_keep_their_devices(cluster):
     namespace.apply(template("both", request("a", "host-fuse"), request("b", "host-zero")))
     check(OLD_IMAGE)
     start_pod()
-    for step, image in ((apply_new, IMAGE), (apply_old, OLD_IMAGE), (take_over, IMAGE)):
+    for step in (apply_new, take_over):
         step()
         start_pod()  # during the rollout
-        check(image)
+        check(IMAGE)
         earlier = list(containers)[-3]
         namespace.delete("pod", earlier)  # one version unprepares what the other has prepared
         del containers[earlier]

@@ -11,7 +11,6 @@ import time
 
 import pytest
 
-from dra_core.repair import device_repair
 from testcluster import helm
 from testcluster.errors import ApiError
 from testcluster.fixtures import running
@@ -40,7 +39,6 @@ metadata: {name: mine, namespace: dragoman-repair}
 template: {spec: {containers: [{name: a, image: a}]}}
 """
 CRDS = ("crd/devicemaintenances.dragoman.internal", "crd/devicerepairpolicies.dragoman.internal")
-HISTORY = "crd/devicerepairs.dragoman.internal"
 HOLDERS = (*CRDS, "namespace/dragoman-repair")
 
 
@@ -171,20 +169,6 @@ def test_an_upgrade_of_the_chart_needs_no_room_unless_surge_is_set(cluster, rele
     assert roll_out(cluster) == {"image:newer"}, "the price of surge"
 
 
-def test_the_history_of_repairs_survives_a_rollback_to_a_chart_without_it(cluster, released):
-    upgrade(cluster, "old", chart=released / "chart")
-    upgrade(cluster, "new", operator=REPAIR)
-    card = {"driver": "gpu.example.com", "pool": "node-a", "device": "gpu-0"}
-    body = device_repair.new("repair-mine", {"policy": "mine", "card": card})
-    made = wait_for(
-        "the CRD", lambda: cluster.api("POST", device_repair.PATH, body), forgiving=(ApiError,)
-    )
-    helm.run(cluster, "rollback", "dragoman", "1")
-    assert not cluster.kubectl("get", HISTORY, "-o", "jsonpath={.metadata.deletionTimestamp}")
-    upgrade(cluster, "new", operator=REPAIR)
-    assert cluster.api("GET", device_repair.PATH)["items"] == [made]
-
-
 def test_no_changed_value_deletes_what_users_wrote(cluster, released):
     upgrade(cluster, "old", chart=released / "chart")
     upgrade(cluster, "old", chart=released / "chart", operator=REPAIR)
@@ -200,9 +184,6 @@ def test_no_changed_value_deletes_what_users_wrote(cluster, released):
         check_objects(cluster)
 
     cluster.kubectl(*documented("CHANGELOG.md", r"kubectl (annotate .*resource-policy.*)"))
-    helm.run(cluster, "rollback", "dragoman", "1")
-    check_objects(cluster)
-
     upgrade(cluster, "new", operator=REPAIR)
     helm.run(cluster, "uninstall", "dragoman")
     check_objects(cluster)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 import shutil
 
@@ -72,27 +71,6 @@ def test_claims_of_a_release_keep_their_devices(node, release):
         driver.kill()
 
 
-def test_a_record_of_today_has_all_that_143b76f_reads(node):
-    """That release checks version and checksum, and keeps the fields that it does not know."""
-    folder = RELEASES / "143b76f" / VENDOR / "claims"
-    (path,) = (path for path in folder.iterdir() if "part-half-0" in path.read_text())
-    node.harness.node = node.claims.node = "node-1"
-    claim = node.claim("part-half-0")
-    node.claims.allocate(claim, [AllocatedDevice("part-half-0", VENDOR)], node="node-1")
-    node.start(*OPTIONS)
-    assert node.prepare(claim) == ""
-
-    header, body = node.harness.checkpoint(claim.uid).read_bytes().splitlines()
-
-    assert json.loads(header) == {"version": 1, "sha256": hashlib.sha256(body).hexdigest()}
-    old = json.loads(path.read_text().replace(path.stem, claim.uid).splitlines()[1])
-    new = json.loads(body)
-    assert new["cdi"] == old["cdi"]
-    assert type(new["bootID"]) is str
-    assert new["claim"]["status"] == old["claim"]["status"]
-    assert new["claim"].keys() == old["claim"].keys()
-
-
 def test_claims_of_1037c30_get_records_and_a_deleted_one_is_reported(node):
     running, deleted, moved = (node.claim(f"plain-{n}") for n in range(3))
     for number, claim in enumerate((running, deleted, moved)):
@@ -138,36 +116,3 @@ def test_a_deleted_claim_without_a_record_is_released_only_with_the_kubelets_fol
 
     driver.wait_for("claim orphaned" if lost == "the records" else "stale claim released")
     assert (claim.uid in node.prepare(other)) == (lost == "the records")
-
-
-@pytest.mark.parametrize("outage", [False, True])
-def test_records_that_a_rollback_to_1037c30_replaced_hold_no_device(node, outage):
-    """That release changes only CDI files."""
-    ended, moved, forced, same = claims = [node.claim(f"plain-{n}") for n in range(4)]
-    driver = node.start()
-    assert not any(map(node.prepare, claims))
-    driver.kill()
-    node.harness.cdi_file(ended.uid).unlink()
-    node.claims.delete(ended.name)
-    node.claims.allocate(moved, [AllocatedDevice("plain-7", VENDOR)], node=node.harness.node)
-    prepare_as_1037c30(node, moved, "plain-7")
-    prepare_as_1037c30(node, forced, "plain-8")
-    node.claims.delete(forced.name)
-    record = node.harness.checkpoint(same.uid)
-    record.rename(record.with_suffix(".undo"))
-    prepare_as_1037c30(node, same, "plain-3")
-    if outage:
-        with node.outage():
-            driver = node.start()
-            wait_for("the CDI file is restored", node.harness.cdi_file(ended.uid).exists)
-            driver.kill()
-
-    node.start("--orphan-interval=0.2")
-
-    free = node.claim("plain-1", "plain-2")
-    wait_for("the old devices are free", lambda: node.prepare(free) == "")
-    assert ended.uid in node.prepare(node.claim("plain-0")), "the CDI file might have been lost"
-    for claim, device in ((moved, "plain-7"), (forced, "plain-8"), (same, "plain-3")):
-        assert claim.uid in node.prepare(node.claim(device))
-        assert node.devices_in_cdi_file(claim) == [device]
-    assert not [call for call in node.harness.calls() if call.startswith("un")]

@@ -29,6 +29,8 @@ RELEASES = {
     "0.12.0": "415275e2",
 }
 FIRST = RELEASES["1037c30"]
+#: The release to which users can roll back.
+PREVIOUS = list(RELEASES)[-1]
 #: The commit to compare with: `make bench AGAINST=…`.
 COMMIT = os.environ.get("AGAINST", "")
 _SOURCES = ("cli", "core", "driver", "operator", "protos", "sandbox", "service")
@@ -37,6 +39,12 @@ _RUN = (
     "import runpy, sys; sys.modules['rich'] = None; sys.path[:0] = {paths!r}; "
     "runpy.run_module({module!r}, run_name='__main__')"
 )
+
+
+def since(release):
+    """Returns a release and all later ones."""
+    releases = list(RELEASES)
+    return releases[releases.index(release) :]
 
 
 def unpack(folder):

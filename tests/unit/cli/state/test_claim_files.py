@@ -59,7 +59,7 @@ def reboot(node):
     node.cdi_file(UID).unlink()
 
 
-def roll_back_to_the_first_release(node):
+def remove_the_annotations(node):
     node.stop()
     document = json.loads(node.cdi_file(UID).read_text())
     del document["devices"][0]["annotations"]
@@ -90,7 +90,7 @@ FAULTS = {
     ),
     "failed unprepare": (fail_to_unprepare, f"{NAME} {UID} unfinished n1/gpu-0"),
     "reboot": (reboot, f"{NAME} {UID} before reboot n1/gpu-0"),
-    "rollback": (roll_back_to_the_first_release, f"(unknown) {UID} no checkpoint gpu-0"),
+    "no annotations": (remove_the_annotations, f"(unknown) {UID} no checkpoint gpu-0"),
 }
 
 

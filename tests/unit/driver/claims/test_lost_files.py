@@ -190,7 +190,7 @@ def test_a_deleted_claim_of_the_first_release_keeps_its_device_after_the_upgrade
     assert "is in use" in driver.prepare("rival", "gpu-0")
 
 
-def test_what_the_first_release_has_prepared_during_a_rollback_outdates_the_checkpoint(driver):
+def test_a_checkpoint_beside_a_cdi_file_without_annotations_holds_no_device(driver):
     assert driver.prepare(UID, "gpu-0") == ""
     outdated = driver.checkpoint(UID).read_bytes()
     assert driver.prepare(UID, "gpu-1") == ""
@@ -198,7 +198,7 @@ def test_what_the_first_release_has_prepared_during_a_rollback_outdates_the_chec
     driver.checkpoint(UID).write_bytes(outdated)
     as_the_first_release_wrote(driver.cdi_file(UID))
 
-    driver.start()
+    driver.start(recovers=False)
 
     assert "is in use" in driver.prepare("rival", "gpu-1")
     assert driver.prepare("successor", "gpu-0") == ""

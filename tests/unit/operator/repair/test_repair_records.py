@@ -402,7 +402,7 @@ def test_a_repair_of_the_last_release_is_adopted_with_no_pod_run_twice(seconds):
     assert not cluster.violations
 
 
-def test_a_verdict_survives_a_rollback_and_the_broken_uuid_is_taken_back():
+def test_an_entry_without_a_start_time_gets_the_verdict_of_its_record_and_the_broken_uuid():
     cluster = with_dead_card()
     new = cluster.replace(cluster.cards[0])
     cluster.repair()["uuid"] = new.uuid

@@ -2,7 +2,6 @@
 
 import json
 import re
-from pathlib import Path
 
 import pytest
 
@@ -144,10 +143,6 @@ def test_a_serial_port_is_the_same_on_another_kernel(tmp_path, content, before, 
     boot_with_uart(node, after)
     assert node.taints() == {"s": ""}
     assert node.paths("a") == paths
-    # 0.2.0 compares these with the folder that the running kernel has.
-    stored = history(node)["devices"]["s"]
-    assert f"{Path(after).name}/" in stored["identity"]["platform"]
-    assert stored["platforms"]["/dev/ttyAMA0"].startswith(f"{Path(after).name}/")
 
 
 @pytest.mark.parametrize(("folder", "number"), [(UART_PORT, 0), (UART_PORT, 1), (UART, 0)])

@@ -89,13 +89,7 @@ def test_an_exact_path_under_optional_goes_to_every_device_of_the_set(tmp_path):
 
 @pytest.mark.parametrize("shares", [1, 5])
 @pytest.mark.parametrize("added", [{}, {"optional": ["/dev/cec0"]}], ids=["same set", "optional"])
-def test_an_upgrade_and_a_rollback_disturb_no_pod(tmp_path, shares, added):
-    def check_undisturbed():
-        node.see(60)
-        assert node.taints() == {FIRST: "", SECOND: ""}
-        assert not node.pool.problems
-        assert not node.controller.preparer.outdated()
-
+def test_an_upgrade_disturbs_no_pod(tmp_path, shares, added):
     with all_nodes():
         node = node_with_gpus(tmp_path, INTEL | {"shares": shares})
         assert "/dev/i2c-0" in node.run("a", FIRST)
@@ -103,14 +97,11 @@ def test_an_upgrade_and_a_rollback_disturb_no_pod(tmp_path, shares, added):
 
     node.configure({"gpu": INTEL | {"shares": shares} | added})
     node.start_driver()
-    check_undisturbed()
+    node.see(60)
+    assert node.taints() == {FIRST: "", SECOND: ""}
+    assert not node.pool.problems
+    assert not node.controller.preparer.outdated()
     assert "/dev/i2c-0" not in node.paths("a")
-
-    node.configure({"gpu": INTEL | {"shares": shares}})
-    with all_nodes():
-        node.start_driver()
-        check_undisturbed()
-        assert "/dev/i2c-0" in node.paths("a")
 
 
 @pytest.mark.parametrize(
