@@ -44,6 +44,21 @@ def test_a_changed_maintenance_of_0_12_0_with_a_lookalike_name_is_not_shrunk(lab
     assert lab.devices() == {name: ["n1d0", "n1d1"]}
 
 
+@pytest.mark.parametrize(
+    ("name", "entry", "selection"),
+    [
+        pytest.param("n1-abc123", {"node": "n1"}, "--node=n1", id="a node is never shrunk"),
+        pytest.param("n1-n1d05-abc123", item("n1d00"), "n1d00", id="not its first device"),
+    ],
+)
+def test_a_lookalike_of_0_12_0_is_kept_among_many_devices(lab, name, entry, selection):
+    lab.publish(*(device(f"n1d{number:02}") for number in range(40)))
+    lab.store(name, entry, metadata=BY_DRA)
+    lab.edit(name, reason="changed")
+    assert lab.dra(f"undrain {selection}").status == 1
+    assert list(lab.devices()) == [name]
+
+
 def test_an_unnamed_drain_does_not_adopt_a_lookalike(lab):
     lab.store("ticket-471100", *items("n1d0"), metadata=BY_DRA)
     lab.edit("ticket-471100", evict=False)
