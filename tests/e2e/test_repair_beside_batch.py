@@ -13,6 +13,7 @@ import yaml
 
 from dra_core.repair import repair_policy
 from dra_core.repair.repair_pods import ROLE_LABEL
+from dra_testing.e2e import advice
 from dra_testing.objects import builders, pods
 from dra_testing.operator import operator_process
 from dra_testing.operator.operator_process import REPAIR_FLAGS, Operator
@@ -361,6 +362,21 @@ def test_a_rollback_in_mid_reset_can_start_its_operator_and_finishes(node, relea
         node.end_reset()
         node.wait_phase("gpu-4", "Returned")
     assert node.resets() == ["gpu-4"]
+
+
+def test_the_advice_for_a_rollback_opens_the_node_of_a_repair_that_then_fails(node, released):
+    node.policy()
+    with node.operator():
+        node.fail("gpu-3")
+        node.wait_reset()
+    (script,) = advice.scripts("reference/repair-rules.md", "The guard and the keeper")
+    with node.operator(released):
+        advice.shell(node.cluster, script)
+        node.end_reset(code=1)
+        node.wait_phase("gpu-3", "Failed", "exit code 1")
+    assert node.sleepers() == []
+    node.workload("other", "== 4")
+    node.wait_available("other")
 
 
 def test_the_node_is_open_for_its_reboot_and_closed_for_the_test_after_it(node):
