@@ -196,10 +196,11 @@ def _load(paths: list[Path]) -> _Files:
     for path in paths:
         try:
             text = limited_files.read_text(path, input_limits.MAX_CONFIG_SIZE)
-            content = next(yaml.load_all(text, LimitedLoader), None) or {}
-            _merge(merged, content, path.absolute().parent)
         except OSError as error:
             raise refusal(path, error.strerror) from error
+        try:
+            content = next(yaml.load_all(text, LimitedLoader), None) or {}
+            _merge(merged, content, path.absolute().parent)
         except yaml.MarkedYAMLError as error:  # its text would show a line, which may be a token
             line = error.problem_mark.line + 1 if error.problem_mark else 1
             hint = yaml_checks.paste_hint(text)
