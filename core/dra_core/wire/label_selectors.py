@@ -13,6 +13,7 @@ _VALUE: Final = r"[\w.-]*"
 _REQUIREMENT: Final = re.compile(
     rf"""\s*(?: !\s*(?P<absent>{_KEY})
     | (?P<key>{_KEY}) (?: \s*(?P<sign>==|=|!=)\s*(?P<value>{_VALUE})
+                        | \s*(?P<order>[<>])\s*(?P<number>[0-9]+)
                         | \s+(?P<word>in|notin)\s*\((?P<values>[\w.,\s-]*)\) )? )\s*(?:,(?!$)|$)""",
     re.VERBOSE,
 )
@@ -21,6 +22,8 @@ _FORMATS: Final = {
     "NotIn": "{key} notin ({values})",
     "Exists": "{key}",
     "DoesNotExist": "!{key}",
+    "Gt": "{key}>{values}",
+    "Lt": "{key}<{values}",
 }
 
 
@@ -43,6 +46,9 @@ def _requirement(match: re.Match[str]) -> JSON:
     if match["sign"]:
         operator = "NotIn" if match["sign"] == "!=" else "In"
         return {"key": match["key"], "operator": operator, "values": [match["value"]]}
+    if match["order"]:
+        operator = "Gt" if match["order"] == ">" else "Lt"
+        return {"key": match["key"], "operator": operator, "values": [match["number"]]}
     if match["word"]:
         operator = "NotIn" if match["word"] == "notin" else "In"
         values = [value.strip() for value in match["values"].split(",")]
@@ -76,7 +82,10 @@ def selects(selector: JSON | None, labels: Mapping[str, str]) -> bool:
 
 
 def holds(key: str, operator: str, values: Sequence[str], labels: Mapping[str, str]) -> bool:
-    """Returns whether the labels meet one requirement. Only node selectors have Gt and Lt."""
+    """Returns whether the labels meet one requirement.
+
+    Gt and Lt occur in node selectors and in the text of a selector, but not in a LabelSelector.
+    """
     value = labels.get(key)
     match operator:
         case "In":

@@ -92,7 +92,7 @@ def test_label_and_field_selectors(embedded_api: Api) -> None:
     create(embedded_api, "c")
     expected = {
         "app=x": "a", "app!=x": "bc", "app in (x,y)": "ab", "app notin (x, y)": "c", "app": "ab",
-        "!app": "c", "app in (x,y),tier": "a", "app==y": "b",
+        "!app": "c", "app in (x,y),tier": "a", "app==y": "b", "tier>0": "a", "tier<1": "",
     }  # fmt: skip
     for selector, names in expected.items():
         found = embedded_api.ok("GET", CONFIG_MAPS, labelSelector=selector)["items"]

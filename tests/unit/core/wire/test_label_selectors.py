@@ -4,7 +4,7 @@ import pytest
 
 from dra_core.wire import label_selectors
 
-LABELS = {"app": "a", "example.com/tier": ""}
+LABELS = {"app": "a", "example.com/tier": "", "gpus": "8"}
 MATCHES = {
     "": True,
     "app=a": True,
@@ -21,6 +21,12 @@ MATCHES = {
     "! other": True,
     "app in (a,b),!other": True,
     "app=a,other": False,
+    "gpus>7": True,
+    "gpus > 8": False,
+    "gpus<10,app=a": True,
+    "gpus<8": False,
+    "app>1": False,
+    "other<1": False,
 }
 
 
@@ -32,7 +38,9 @@ def test_a_selector_matches_as_typed_and_as_formatted(text, expected):
     assert label_selectors.selects(formatted, LABELS) is expected
 
 
-@pytest.mark.parametrize("text", ["a=b=c", "a,", "a,,b", "=b", "a in b", "a in (b", "!a=b"])
+@pytest.mark.parametrize(
+    "text", ["a=b=c", "a,", "a,,b", "=b", "a in b", "a in (b", "!a=b", "a>", "a>b", "a>=1", "a>-1"]
+)
 def test_malformed_text_is_refused(text):
     with pytest.raises(ValueError, match="is not a label selector"):
         label_selectors.parse(text)
