@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import datetime
 
 from dra_core import times
 from dra_core.errors import counted
@@ -14,18 +15,20 @@ from dra_operator.repair.observed import Inspection, Observed
 
 
 def of_card(
-    observed: Observed, inspection: Inspection, returns: Sequence[Repair]
+    observed: Observed, inspection: Inspection, returns: Sequence[Repair], began_at: datetime
 ) -> tuple[Reason, str] | None:
     """Returns the reason and message if the card has failed too often to be repaired again.
 
-    ``returns`` are its Returned repairs within ``relapseWindow``.
+    ``returns`` are its Returned repairs within ``relapseWindow``. ``began_at`` is the time of the
+    new fault.
     """
     for item in reversed(returns):
         if item.fault.trigger is Trigger.FAULT and not item.fault.is_of_node:
             returned_at = times.text(item.since)
             return Reason.RELAPSE, f"the fault came back after the return at {returned_at}"
     if limit := observed.spec.repeated_faults:
-        count = 1 + sum(item.is_fault for item in _recent(observed, inspection.past, limit.days))
+        past = _recent(observed, inspection.past, limit.days)
+        count = _fault_count(past, observed.policy.name, began_at)
         if count >= limit.count:
             days = counted(limit.days, "day")
             return Reason.REPEATED_FAULTS, f"the card has had {count} faults in {days}"
@@ -43,6 +46,23 @@ def of_node(observed: Observed, inspection: Inspection, returns: Sequence[Repair
         if count >= limit.count:
             return f"the node has needed {count} reboots in {counted(limit.days, 'day')}"
     return ""
+
+
+def _fault_count(past: Sequence[DeviceRepair], policy: str, began_at: datetime) -> int:
+    """Counts the new fault of ``policy``, and the earlier ones.
+
+    Policies that share a sticky fault repair the card one after the other. So a fault that began
+    before another policy's repair was closed is the fault of that repair.
+    """
+    count = 1
+    for earlier in reversed(past):
+        if not earlier.is_fault:
+            continue
+        if earlier.policy == policy or earlier.closed_at < began_at:
+            count += 1
+        policy = earlier.policy
+        began_at = earlier.time
+    return count
 
 
 def _recent(observed: Observed, past: Sequence[DeviceRepair], days: int) -> list[DeviceRepair]:

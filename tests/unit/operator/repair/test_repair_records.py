@@ -8,6 +8,7 @@ from dra_core.errors import ApiForbidden
 from dra_core.repair import device_repair
 from dra_testing.repair.card_simulation import XID
 from dra_testing.repair.fleet_simulation import FleetSimulation
+from dra_testing.repair.repair_simulation import copied
 from dra_testing.repair.xids import (
     DOUBLE_BIT_ECC_ERROR,
     FALLEN_OFF_THE_BUS,
@@ -217,6 +218,24 @@ def test_only_the_faults_within_the_days_count():
     for days, outcome in ((0, "Returned"), (8, "Returned"), (6, "Failed RepeatedFaults")):
         cluster.seconds += days * DAY
         cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
+        cluster.run_until_outcomes(*cluster.outcomes(), outcome)
+
+
+def test_a_sticky_fault_that_two_policies_repair_counts_once():
+    cluster = in_phase("Draining")
+    card = cluster.cards[0]
+    latched = copied(cluster.policy["status"]["latched"])
+    cluster.run_until_outcomes("Returned")
+    # The second policy has kept the same fault, and has waited for the card.
+    cluster.history()[0].spec["policy"] = "first"
+    cluster.policy["status"] = {"latched": latched}
+    cluster.change(repeatedFaults={"count": 2, "days": 7})
+    cluster.restart()
+    cluster.run_until_outcomes("Returned", "Returned")
+    cluster.change(repeatedFaults={"count": 3, "days": 7})
+    for outcome in ("Returned", "Failed RepeatedFaults"):
+        cluster.seconds += 2 * DAY
+        cluster.report_xid(card, DOUBLE_BIT_ECC_ERROR)
         cluster.run_until_outcomes(*cluster.outcomes(), outcome)
 
 
