@@ -63,7 +63,7 @@ def _without_policy(repair: Repair, policy: str) -> Finding:
         f"kubectl delete devicemaintenance {repair.name}"
     )
     if repair.needs_reboot:
-        advice = f"reboot node {repair.node}, and {advice}"
+        advice = f"{repair_waits.reboot_advice(repair)}, and {advice}"
     code = Code.REPAIR_FAILED if repair.phase is Phase.FAILED else Code.POLICY_MISSING
     return Finding(code, f"DeviceRepair {repair.name}", text, advice)
 
