@@ -68,6 +68,17 @@ def test_aliases_of_a_long_string_count_by_its_characters():
 
 
 @pytest.mark.parametrize(
+    "value",
+    ["9" * 4000, "\N{ROCKET}" * 30, '"' + "\\x01" * 30 + '"'],
+    ids=["long number", "emoji", "control characters"],
+)
+def test_aliases_count_by_the_characters_that_they_take_in_json(monkeypatch, value):
+    monkeypatch.setattr(input_limits, "MAX_ALIASED", 1000)
+    assert TOO_MANY in dra("lint", "-", stdin=aliases(value, 10, 50)).err
+    assert TOO_MANY not in dra("lint", "-", stdin=aliases("x" * 20, 10, 50)).err
+
+
+@pytest.mark.parametrize(
     "document",
     [
         aliases("1", 20, 30),
