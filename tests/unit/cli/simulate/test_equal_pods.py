@@ -87,3 +87,17 @@ def test_workloads_that_differ_have_their_own_room():
     text = simulate([*node("n", 8), template(), workload(name="small"), large]).out
     assert "room for 7" in text
     assert "room for 2" in text
+
+
+def test_a_pod_is_tried_again_once_another_has_the_device_that_needs_too_much_cpu():
+    costly = {"nodeAllocatableResources": {"cpu": {"overhead": {"perPod": "6"}}}}
+    fabric = builders.resource_slice(None, {"name": "a", **costly}, {"name": "b"}, pool="fabric")
+    objects = [*node("old", 3), fabric, template()]
+    for name in ("n1", "n2"):
+        objects += node(name, 0, declaredFeatures=["DRANodeAllocatableResources"])
+    for number, cpu in enumerate(["3", "1", "3"]):
+        claim, pod = running(f"pod-{number}", f"old/gpu-{number}", "Job")
+        pod["spec"]["containers"][0]["resources"] = {"requests": {"cpu": cpu}}
+        objects += [claim, pod]
+    text = forecast(objects, {DeviceId(GPU, "old", f"gpu-{number}") for number in range(3)})
+    assert text.startswith("1 of 3 evicted pods would find no device")
