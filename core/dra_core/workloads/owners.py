@@ -44,6 +44,12 @@ def owner_of(pod: JSON, cluster: ClusterSnapshot) -> tuple[str, str, str] | None
     return None
 
 
+def orphaned_replica_set(owner: JSON, namespace: str, cluster: ClusterSnapshot) -> JSON | None:
+    """Returns the ReplicaSet of a reference, if it was read and has no owner itself."""
+    stored = _stored(owner, namespace, cluster) if owner["kind"] == "ReplicaSet" else None
+    return None if stored is None or stored["metadata"].get("ownerReferences") else stored
+
+
 def for_snapshot(pod: JSON, cluster: ClusterSnapshot) -> JSON:
     """Returns the pod with what is known of its maker, since a snapshot omits most owners."""
     owners = pod["metadata"].get("ownerReferences")
@@ -56,12 +62,19 @@ def for_snapshot(pod: JSON, cluster: ClusterSnapshot) -> JSON:
     return pod | {"metadata": pod["metadata"] | {"ownerReferences": marked}}
 
 
+def _stored(owner: JSON, namespace: str, cluster: ClusterSnapshot) -> JSON | None:
+    stored = cluster.find(owner["kind"], namespace, str(owner.get("name")))
+    if stored is None or owner.get("uid") not in (None, stored["metadata"].get("uid")):
+        return None
+    return stored
+
+
 def _stated_maker(owner: JSON, namespace: str, cluster: ClusterSnapshot) -> str | None:
     """Returns the maker's name, "" if there is none, or None if the owner was not read."""
     if _MARK in owner:
         return str(owner[_MARK])
-    stored = cluster.find(owner["kind"], namespace, str(owner.get("name")))
-    if stored is None or owner.get("uid") not in (None, stored["metadata"].get("uid")):
+    stored = _stored(owner, namespace, cluster)
+    if stored is None:
         return None
     references = stored["metadata"].get("ownerReferences") or ()
     names = (item["name"] for item in references if item["kind"] == _MAKER_KINDS[owner["kind"]])

@@ -65,3 +65,18 @@ def test_an_owner_that_was_read_decides_also_in_a_snapshot(applied, owner, belon
     assert workloads.belongs(pod, applied, cluster) is belongs
     saved = owners.for_snapshot(pod, cluster)
     assert workloads.belongs(saved, applied, ClusterSnapshot(whole=True)) is belongs
+
+
+@pytest.mark.parametrize(
+    ("maker", "labels", "status"),
+    [("", {"app": "app"}, 0), ("", {"app": "other"}, 1), ("Rollout", {"app": "app"}, 1)],
+    ids=["selected", "not selected", "not an orphan"],
+)
+def test_a_deployment_adopts_the_orphaned_replica_sets_that_it_selects(maker, labels, status):
+    """As after ``kubectl delete deployment --cascade=orphan``."""
+    owner = made_by(maker, "ReplicaSet", "app-1")
+    owner["metadata"]["labels"] = labels
+    holder = pod_of("ReplicaSet", "app-1", **{"pod-template-hash": "1"})
+    objects = [*node("n", 1), template(), *holder, owner, DEPLOYMENT]
+    result = dra("simulate", "-f", "-", stdin=json.dumps({"kind": "List", "items": objects}))
+    assert result.status == status, result.out
