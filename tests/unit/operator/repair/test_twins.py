@@ -132,6 +132,36 @@ def test_a_twin_stays_out_while_a_slice_is_missing_across_a_restart(missing):
     assert cluster.tainted_twins() == {"render-0"}
 
 
+class HalfWritten(TwoDrivers):
+    """Each twin has its own slice. That of ``render-0`` may still have the older generation."""
+
+    is_written = False
+
+    def _slices(self):
+        yield from CardSimulation._slices(self)
+        for twin in self.twins:
+            name = twin["name"]
+            generation = 2 if self.is_written or name != "render-0" else 1
+            pool = {"pool": self.pool, "generation": generation, "count": len(self.twins)}
+            yield resource_slice("node", twin, driver=HOST, name=name, uid=name, **pool)
+
+
+@pytest.mark.parametrize("selector", SELECTORS)
+@pytest.mark.parametrize(("card", "phase"), [(0, "Pending"), (1, "Done")])
+def test_a_twin_that_only_an_older_slice_lists_holds_up_its_own_card(selector, card, phase):
+    cluster = HalfWritten("plain", "plain")
+    cluster.admin_drain("m", **SELECTORS[selector](cluster.cards[card]))
+    cluster.run(8)
+    assert cluster.phase() == phase
+    cluster.restart()
+    cluster.run(8)
+    assert cluster.phase() == phase
+    cluster.is_written = True
+    cluster.run(8)
+    assert cluster.phase() == "Done"
+    assert list(cluster.twin_users) == [f"user-{1 - card}"]
+
+
 def test_a_twin_that_appears_is_tainted_at_once():
     cluster = TwoDrivers("plain")
     twins, cluster.twins = cluster.twins, []
