@@ -34,16 +34,20 @@ def simulate(objects, *flags):
     return dra("simulate", "-f", "-", *flags, stdin=json.dumps({"kind": "List", "items": objects}))
 
 
-def test_the_preview_of_a_drain_is_linear():
+@pytest.mark.parametrize("affinity", [{}, REPELS_WEB], ids=["plain", "beside an anti-affinity"])
+def test_the_preview_of_a_drain_is_linear(affinity):
     def cost(nodes):
-        objects = [template()]
+        bystander = builders.pod("web", builders.pod_spec(nodeName="n0", affinity=affinity))
+        objects = [template(), bystander]
         for name in (f"n{number}" for number in range(nodes)):
-            objects += [*node(name, 1), *running(f"pod-{name}", f"{name}/gpu-0", "Job")]
+            claim, pod = running(f"pod-{name}", f"{name}/gpu-0", "Job")
+            pod["metadata"]["labels"]["job-name"] = name
+            objects += [*node(name, 1), claim, pod]
         devices = {DeviceId(GPU, f"n{number}", "gpu-0") for number in range(nodes)}
         assert f"{nodes} of {nodes} evicted pods would find no device" in forecast(objects, devices)
         return work.steps(lambda: forecast(objects, devices))
 
-    assert cost(30) < 10 * cost(3)
+    assert cost(60) < 10 * cost(6)
 
 
 @pytest.mark.parametrize(
