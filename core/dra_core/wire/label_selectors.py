@@ -96,9 +96,16 @@ def holds(key: str, operator: str, values: Sequence[str], labels: Mapping[str, s
             return value is not None
         case "DoesNotExist":
             return value is None
-    try:
-        number = int(value or "")
-        limit = int(values[0])
-    except (ValueError, IndexError):
+    number = _integer(value or "")
+    limit = _integer(values[0]) if values else None
+    if number is None or limit is None:
         return False
     return number > limit if operator == "Gt" else number < limit
+
+
+def _integer(written: str) -> int | None:
+    """Parses as Go's ParseInt does. ``int`` alone would also accept ``535_104``."""
+    if not re.fullmatch(r"[+-]?[0-9]{1,63}", written):
+        return None
+    number = int(written)
+    return number if -(2**63) <= number < 2**63 else None

@@ -46,6 +46,13 @@ def test_malformed_text_is_refused(text):
         label_selectors.parse(text)
 
 
+@pytest.mark.parametrize(
+    ("label", "expected"), [("08", True), ("535_104", False), (str(2**63), False)]
+)
+def test_only_a_decimal_number_of_64_bits_is_compared(label, expected):
+    assert label_selectors.holds("version", "Gt", ["7"], {"version": label}) is expected
+
+
 def test_an_empty_selector_matches_everything_and_a_missing_one_nothing():
     assert label_selectors.selects({}, LABELS)
     assert not label_selectors.selects(None, LABELS)
