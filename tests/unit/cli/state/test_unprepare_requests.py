@@ -5,11 +5,13 @@ import uuid
 import pytest
 
 from dra_cli.inputs import node_folders
+from dra_driver import api
 from dra_driver.claims import inspection, recovery_loop
-from dra_testing.driver.claims_in_memory import DRIVER, TICK, ClaimsHarness, until
+from dra_testing.driver.claims_in_memory import DRIVER, POOL, TICK, ClaimsHarness, until
 from dra_testing.programs.command_line import dra
 
 UID = str(uuid.UUID(int=1))
+FABRIC = api.Pool("fabric", (api.Device("fab-0"),), nodes=api.Nodes.ALL)
 
 
 @pytest.fixture
@@ -57,12 +59,46 @@ def test_the_command_waits_for_the_driver(node):
     assert node.checkpoint("healthy").exists()
 
 
-def test_the_devices_of_a_running_pod_are_not_wiped(node):
+@pytest.mark.parametrize(
+    ("device", "node_name"),
+    [
+        pytest.param("gpu-0", "n1", id="a device of this node"),
+        pytest.param("gpu-0", "", id="only the pool names the node"),
+        pytest.param("fabric/fab-0", "n1", id="only the allocation names the node"),
+    ],
+)
+def test_the_devices_of_a_running_pod_are_not_wiped(node, device, node_name):
+    node.controller.hardware.set_pools([POOL, FABRIC])
+    assert node.prepare(UID, device, node=node_name, pods=["tenant"]) == ""
+    node.vendor.calls.clear()
+
     refused = repair(node, "--unprepare", UID, "--yes")
+
     assert refused.status == 1
     assert "still reserved for tenant" in refused.err
     assert node.vendor.calls == []
     assert node.prepare(UID) == ""
+
+
+UNUSED_HERE = {
+    "its pod is gone": {"device": "gpu-0"},
+    "its next pod has another device": {"device": "gpu-2", "pods": ["next"]},
+    "its next pod is on another node": {"device": "gpu-0", "node": "n2", "pods": ["next"]},
+}
+
+
+@pytest.mark.parametrize("case", UNUSED_HERE)
+def test_an_allocated_claim_is_released_if_no_pod_uses_the_prepared_device(node, case):
+    node.server.allocate(UID, **UNUSED_HERE[case])
+    assert repair(node, "--unprepare", UID, "--yes").status == 0
+    assert node.vendor.unprepared[UID] == ["gpu-0"]
+
+
+def test_a_device_that_any_node_can_use_is_released_although_a_pod_reserves_it(node):
+    node.controller.hardware.set_pools([POOL, FABRIC])
+    assert node.prepare(UID, "fabric/fab-0", node="", pods=["moved-away"]) == ""
+    assert repair(node, "--unprepare", UID, "--yes").status == 0
+    assert node.vendor.unprepared[UID] == ["fab-0"]
 
 
 def test_nothing_is_wiped_while_the_api_server_is_down(node):

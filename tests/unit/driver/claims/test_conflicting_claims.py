@@ -7,6 +7,7 @@ import pytest
 
 from dra_driver import api
 from dra_driver.claims import node_hardware
+from dra_driver.claims.checkpoint_directory import CheckpointDirectory
 from dra_driver.publishing.retention import PublishedFile
 from dra_testing.driver.claims_in_memory import DRIVER, ClaimsHarness, result, until
 
@@ -255,6 +256,27 @@ def test_the_published_devices_are_prepared_side_by_side_while_discovery_fails(d
     assert driver.prepare("second", "half-1") == ""
 
 
+def test_a_checkpoint_that_was_read_just_before_its_claim_moved_frees_no_device(
+    driver, monkeypatch
+):
+    driver.start(recovers=False)
+    assert driver.prepare("a", "gpu-0") == ""
+    prepared = driver.controller.prepared
+    read = prepared.read
+
+    def read_and_be_overtaken(claim):
+        monkeypatch.setattr(prepared, "read", read)
+        checkpoint = read(claim)
+        assert driver.prepare("a", "gpu-1") == ""
+        return checkpoint
+
+    monkeypatch.setattr(prepared, "read", read_and_be_overtaken)
+    prepared.load()
+
+    assert "is in use" in driver.prepare("rival", "gpu-1")
+    assert driver.prepare("successor", "gpu-0") == ""
+
+
 def test_a_claim_of_another_node_is_refused(driver):
     assert "allocated on another node than n1" in driver.prepare("a", "gpu-0", node="n2")
     assert driver.vendor.calls == []
@@ -293,6 +315,23 @@ def test_two_instances_do_not_prepare_one_device_for_two_claims(instances):
 
     assert "in use on this node by claim team/second" in new.prepare("third", "gpu-1")
     assert not new.checkpoint("third").exists()
+
+
+def test_two_instances_that_reserve_one_device_at_once_do_not_both_get_it(instances, monkeypatch):
+    old, new = instances
+    old.others_run = new.others_run = True
+    write = CheckpointDirectory.write
+
+    def write_after_the_other_instance(directory, checkpoint):
+        monkeypatch.setattr(CheckpointDirectory, "write", write)
+        assert old.prepare("faster", "gpu-0") == ""
+        write(directory, checkpoint)
+
+    monkeypatch.setattr(CheckpointDirectory, "write", write_after_the_other_instance)
+
+    assert "in use on this node by claim team/faster" in new.prepare("slower", "gpu-0")
+    assert new.vendor.calls == []
+    assert not new.checkpoint("slower").exists()
 
 
 def test_a_device_that_the_other_instance_has_unprepared_is_free(instances):

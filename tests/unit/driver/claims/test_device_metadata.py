@@ -133,5 +133,6 @@ def test_only_the_requests_with_metadata_get_a_mount(node):
     assert node.begin("prepare", "a").error() == ""
 
     edits = node.container_edits("a")
-    assert "mounts" in edits["a_0_described_gpu-0"]
+    [mount] = edits["a_0_described_gpu-0"]["mounts"]
+    assert "A100" in Path(mount["hostPath"]).read_text()
     assert "mounts" not in edits["a_1_plain_gpu-1"]

@@ -178,6 +178,17 @@ def test_a_claim_of_the_first_release_gets_a_checkpoint_and_keeps_its_device(dri
     assert driver.vendor.calls == [f"prepare {UID}"]
 
 
+def test_a_cdi_file_without_pools_does_not_show_that_a_claim_is_on_this_node(driver):
+    lose_the_checkpoint(driver, "fabric/fab-0", node="")
+    as_the_first_release_wrote(driver.cdi_file(UID))
+
+    driver.start(pools=[POOL, FABRIC])
+
+    until(driver.controller.prepared.without_checkpoint)
+    assert driver.vendor.calls == []
+    assert "is in use" in driver.prepare("rival", "fabric/fab-0", node="")
+
+
 def test_a_deleted_claim_of_the_first_release_keeps_its_device_after_the_upgrade(driver):
     lose_the_checkpoint(driver, "gpu-0")
     as_the_first_release_wrote(driver.cdi_file(UID))
@@ -312,6 +323,17 @@ def test_a_claim_whose_devices_are_unknown_is_unprepared_once_it_has_left_the_no
     assert driver.vendor.calls == [f"unprepare {UID}"]
 
 
+def test_a_claim_whose_devices_are_unknown_blocks_nothing_although_its_unprepare_fails(driver):
+    lose_both_files(driver, "gpu-0")
+    driver.server.claims[UID]["status"].clear()
+    driver.vendor.failing = {f"unprepare {UID}"}
+
+    driver.start()
+
+    driver.wait_for_call(f"unprepare {UID}")
+    assert driver.prepare("new", "gpu-1") == ""
+
+
 def test_a_claim_whose_devices_are_unknown_is_unprepared_once_it_has_only_foreign_ones(driver):
     lose_both_files(driver, "gpu-0")
     driver.server.allocate(UID, result("nic-0") | {"driver": "other.example.com"})
@@ -345,6 +367,19 @@ def test_files_that_are_damaged_under_the_running_driver_block_only_their_device
 
     assert "is in use" in driver.prepare("rival", "gpu-0")
     assert driver.prepare("neighbour", "gpu-1") == ""
+
+
+def test_a_device_that_another_instance_has_added_is_reserved_by_the_cdi_file_alone(driver):
+    assert driver.prepare(UID, "gpu-0", "gpu-1") == ""
+    with_both_devices = driver.cdi_file(UID).read_bytes()
+    driver.start(recovers=False)
+    assert driver.prepare(UID, "gpu-0") == ""
+
+    driver.cdi_file(UID).write_bytes(with_both_devices)
+    driver.checkpoint(UID).unlink()
+    driver.others_run = True
+
+    assert "is in use" in driver.prepare("rival", "gpu-1")
 
 
 def test_a_claim_whose_devices_are_unknown_does_not_take_those_of_another(driver):

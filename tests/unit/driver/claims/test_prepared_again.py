@@ -1,5 +1,6 @@
 """What containers get when a claim is prepared a second time, and when that fails."""
 
+import uuid
 from dataclasses import dataclass
 
 import pytest
@@ -218,15 +219,16 @@ def test_a_lost_cdi_file_of_a_running_claim_is_no_reason_for_an_event(driver):
 
 
 def test_an_ended_claim_gets_its_cdi_file_back_but_is_not_prepared_again_at_a_start(driver):
-    assert driver.prepare("a", "gpu-0") == ""
+    uid = str(uuid.UUID(int=1))  # a damaged file of another name counts as missing
+    assert driver.prepare(uid, "gpu-0") == ""
     driver.stop()
-    content = driver.cdi_file("a").read_text()
-    driver.cdi_file("a").write_text("damaged")
-    del driver.server.claims["a"]  # its pod was deleted by force, and may still run
+    content = driver.cdi_file(uid).read_text()
+    driver.cdi_file(uid).write_text("damaged")
+    del driver.server.claims[uid]  # its pod was deleted by force, and may still run
 
     driver.start(edits_changed=True)
 
-    until(lambda: driver.cdi_file("a").read_text() == content)
+    until(lambda: driver.cdi_file(uid).read_text() == content)
     assert driver.vendor.calls == []
 
 

@@ -20,3 +20,19 @@ def test_a_former_name_excludes_only_its_own_exclusive_device(
     former = DeviceId("gpu.example.com", "node", "old")
     wanted = DeviceId("gpu.example.com", "node", name)
     assert hardware.is_same(wanted, former) == is_excluded
+
+
+@pytest.mark.parametrize(
+    ("held", "wanted", "is_excluded"),
+    [("copy-0", "gpu", True), ("gpu", "copy-0", True), ("copy-0", "copy-1", False)],
+)
+def test_the_copies_of_a_fallback_exclude_their_device_but_not_each_other(
+    tmp_path, held, wanted, is_excluded
+):
+    copies = [Device(name="copy-0"), Device(name="copy-1")]
+    fallbacks = {"DRADeviceBindingConditions": lambda _: copies}
+    devices = (Device(name="gpu", binds_to_node=True),)
+    hardware = NodeHardware(tmp_path)
+    hardware.set_pools([Pool(name="node", devices=devices, fallbacks=fallbacks)])
+    first, second = (DeviceId("gpu.example.com", "node", name) for name in (wanted, held))
+    assert hardware.is_same(first, second) == is_excluded

@@ -90,6 +90,18 @@ def test_the_check_for_orphans_unprepares_only_the_ended_claim_and_reports_none(
     assert driver.reasons == []
 
 
+def test_the_check_for_orphans_spares_a_claim_that_is_allocated_again_at_the_last_moment(driver):
+    assert driver.prepare("a", skipped("gpu-0")) == ""
+    driver.stop()
+    driver.server.answer(driver.server.claims["a"] | {"status": {}})  # only at the first look
+
+    driver.start(orphans=OrphanPolicy(TICK, unprepare=False))
+
+    until(lambda: driver.server.reads_of("a") > 4)
+    assert driver.vendor.calls == []
+    assert driver.holders() == {"a"}
+
+
 def test_the_same_devices_are_prepared_anew_for_the_next_allocation(driver):
     assert driver.prepare("a", skipped("gpu-0"), at=FIRST) == ""
     assert driver.prepare("a") == ""

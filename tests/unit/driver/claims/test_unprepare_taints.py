@@ -87,6 +87,38 @@ def test_a_device_of_several_nodes_is_not_tainted(driver):
     assert tainted(driver, replace(MIXED, nodes=api.Nodes.ALL)) == set()
 
 
+@pytest.mark.parametrize(("node", "expected"), [("n1", {"gpu-0"}), ("n2", set())])
+def test_a_device_that_names_its_node_is_tainted_only_by_that_node(driver, node, expected):
+    fail_to_unprepare(driver)
+    pool = api.Pool("n1", (api.Device("gpu-0", node_name=node),), nodes=api.Nodes.EACH_DEVICE)
+    assert tainted(driver, pool) == expected
+
+
+def test_a_namesake_in_another_pool_is_not_tainted(driver):
+    fail_to_unprepare(driver)
+    assert tainted(driver, replace(MIXED, name="second")) == set()
+
+
+def test_a_malformed_device_does_not_hide_the_taint_of_another(driver):
+    fail_to_unprepare(driver)
+    pool = replace(MIXED, devices=(POOL.devices[0], "no device"))
+    device, _ = driver.controller.taints.with_taints(pool).devices
+    assert [taint.key for taint in device.taints] == [UNPREPARE_FAILED_KEY]
+
+
+def test_the_publisher_learns_at_once_that_the_taint_comes_and_goes(driver):
+    published = []
+    driver.start(recovers=False, pools_changed=lambda: published.append(tainted(driver)))
+    assert driver.prepare("a", "gpu-0") == ""
+
+    driver.vendor.failing = {"unprepare a"}
+    assert driver.unprepare("a")
+    driver.vendor.failing = set()
+    assert driver.unprepare("a") == ""
+
+    assert published == [{"gpu-0"}, set()]
+
+
 def test_a_slow_call_is_no_failure(driver):
     assert driver.prepare("a", "gpu-0") == ""
     driver.vendor.hold("unprepare a")
@@ -112,11 +144,18 @@ def test_a_failure_from_before_a_rollback_does_not_taint_a_prepared_claim(driver
     assert tainted(driver) == set()
 
 
-def test_a_claim_without_a_checkpoint_is_retried_once_it_has_ended(driver):
+ENDS = {
+    "deleted": lambda server: server.claims.pop("a"),
+    "deallocated": lambda server: server.claims["a"]["status"].clear(),
+}
+
+
+@pytest.mark.parametrize("end", ENDS)
+def test_a_claim_without_a_checkpoint_is_retried_once_it_has_ended(driver, end):
     fail_to_unprepare(driver)
     driver.stop()
     driver.checkpoint("a").with_suffix(".undo").unlink()
-    del driver.server.claims["a"]
+    ENDS[end](driver.server)
     driver.vendor.failing = set()
 
     driver.start()

@@ -4,6 +4,7 @@ import contextlib
 import subprocess
 import sys
 from importlib.metadata import distribution
+from pathlib import Path
 
 import pytest
 
@@ -287,6 +288,13 @@ def give_up_behind_another_claim(driver, **allocation):
     assert call.error()  # it may have timed out before the prepare began
     assert "still running" in driver.begin("prepare", "b", timeout=BRIEF).error()
     assert driver.vendor.calls == ["prepare a"]
+
+
+def test_serialized_calls_leave_no_file_open(serial):
+    open_files = len(list(Path("/dev/fd").iterdir()))
+    for _ in range(3):
+        assert serial.prepare("a", "gpu-0") == serial.unprepare("a") == ""
+    assert len(list(Path("/dev/fd").iterdir())) <= open_files
 
 
 def test_a_prepare_goes_on_after_its_timeout_while_a_pod_waits_for_it(serial):
