@@ -98,6 +98,16 @@ def test_a_change_without_an_answer_can_be_reverted(
     assert harness.publisher.last_error == ""
 
 
+def test_a_write_without_an_answer_can_be_reverted_although_another_pool_was_refused(harness):
+    harness.publish(pool("a", "x"))
+    harness.api.lost_answers = [ApiUnavailable("connection lost")]
+    harness.api.faults["b"] = [ApiForbidden("no"), None]
+    harness.publish(pool("a", "x", "y"), pool("b", "z"))
+    assert harness.api.names("a") == ["x", "y"]
+    harness.publish(pool("a", "x"), pool("b", "z"))
+    assert harness.api.names("a") == ["x"]
+
+
 def test_a_deletion_without_an_answer_can_be_reverted(harness: PublisherInMemory) -> None:
     harness.publish(full(1, 0))
     harness.api.lost_answers = [ApiUnavailable("connection lost")]

@@ -126,6 +126,15 @@ def test_it_is_not_ready_while_no_device_is_accepted(harness: PublisherInMemory)
     assert str(harness.notes).count("cannot be published") == 3, "also beside a valid device"
 
 
+def test_a_device_that_is_accepted_again_returns_beside_one_that_is_not(harness) -> None:
+    reject(harness, "x", "y")
+    harness.publish(pool("a", "x", "y", "z"))
+    reject(harness, "y")
+    harness.now += RETRY_INTERVAL
+    harness.step()
+    assert harness.api.names("a") == ["x", "z"]
+
+
 def test_a_rejected_device_is_retried_by_a_dry_run(
     harness: PublisherInMemory, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -290,3 +290,32 @@ def test_one_of_several_copies_in_use_consumes_the_counters_of_its_device():
     hold(harness, "half-a")
     found = settle(harness, reported)
     assert found["half-a"]["consumesCounters"][0]["counters"] == {"units": {"value": "1"}}
+
+
+def units(amount):
+    return (CounterConsumption("card", {"units": Counter(Quantity.whole(amount))}),)
+
+
+CARD = (CounterSet("card", {"units": Counter(Quantity.whole(4))}),)
+
+
+@pytest.mark.parametrize(
+    ("copies", "consumed"),
+    [pytest.param(1, "4", id="the whole device"), pytest.param(2, "1", id="a part of it")],
+)
+def test_a_copy_with_counters_of_its_own_keeps_them_only_beside_others(harness, copies, consumed):
+    parts = [device(f"copy-{number}", consumes_counters=units(1)) for number in range(copies)]
+    gpu = device("gpu", consumes_counters=units(4), binds_to_node=True)
+    fallbacks = {"DRADeviceBindingConditions": lambda _: parts}
+    reported = pool("a", gpu, shared_counters=CARD, fallbacks=fallbacks)
+    settle(harness, reported, "bindsToNode")
+    hold(harness, "copy-0")
+    found = settle(harness, reported)
+    assert found["copy-0"]["consumesCounters"][0]["counters"] == {"units": {"value": consumed}}
+
+
+def test_a_part_in_use_leaves_the_counters_to_the_rest_of_its_shared_device(harness):
+    gpu = replace(GPU, consumes_counters=units(4))
+    reported = replace(shared(gpu, lambda _: quarters(GPU)), shared_counters=CARD)
+    found = share_again(harness, reported, 1)
+    assert [name for name in found if "consumesCounters" in found[name]] == ["gpu"]
