@@ -22,7 +22,7 @@ from testcluster.polling import wait_for
 pytestmark = pytest.mark.slow
 
 WHO, HOURS = re.findall(
-    r"(?s)```promql\n(.*?)```", advice.section("operate/monitoring.md", "Who had which device")
+    r"(?s)```text\n(.*?)```", advice.section("operate/monitoring.md", "Who had which device")
 )
 MINUTES = 300
 #: Each claim's namespace, name, devices, pods, and first and last minute.
