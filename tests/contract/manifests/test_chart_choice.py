@@ -172,6 +172,21 @@ def test_an_upgrade_never_replaces_sets_that_were_applied_by_hand(cluster, relea
     cluster.kubectl("delete", "configmap", "dragoman-device-sets", "-n", NAMESPACE)
 
 
+def test_the_upgrade_step_takes_over_sets_that_were_applied_by_hand(cluster, released):
+    install_released(cluster, released, {})
+    _, apply_sets = advice.scripts("start/install-gitops.md", "Without Helm")
+    advice.shell(cluster, f"echo '{json.dumps({'sets': {'stick': STICK}})}' > sets.yaml")
+    advice.shell(cluster, apply_sets)
+    text = advice.section("../CHANGELOG.md", "Name your device sets")
+    flags = re.search("`(--take-ownership.*?)`", text)[1]
+
+    (script,) = advice.scripts("../CHANGELOG.md", "Name your device sets")
+    advice.shell(cluster, f"{script.rstrip()} -f sets.yaml {flags}", NEW_TAG="next")
+
+    assert offered_sets(cluster).keys() == BUILT_IN | {"stick"}
+    assert classes(cluster) == {f"host-{name}" for name in BUILT_IN | {"stick"}}
+
+
 def test_the_upgrade_step_keeps_another_profile_and_makes_the_crds_stay(cluster, released):
     install_released(cluster, released, {"driver": {"profile": "gpu"}})
     follow_upgrade_step(cluster)
