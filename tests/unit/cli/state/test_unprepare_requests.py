@@ -1,12 +1,14 @@
 """``dra state repair`` releases an orphaned claim through the vendor's ``unprepare``."""
 
 import uuid
+from unittest.mock import Mock
 
 import pytest
 
 from dra_cli.inputs import node_folders
+from dra_core.errors import StorageError
 from dra_driver import api
-from dra_driver.claims import inspection, recovery_loop
+from dra_driver.claims import checkpoint_directory, inspection, recovery_loop
 from dra_testing.driver.claims_in_memory import DRIVER, POOL, TICK, ClaimsHarness, until
 from dra_testing.programs.command_line import dra
 
@@ -107,8 +109,22 @@ def test_nothing_is_wiped_while_the_api_server_is_down(node):
     assert node.vendor.calls == []
 
 
-def test_a_stopped_driver_unprepares_the_claim_when_it_starts(node, monkeypatch):
+def test_a_request_that_cannot_be_answered_on_a_full_disk_is_dropped(node, monkeypatch):
+    full_disk = Mock(side_effect=StorageError("no space left"))
+    monkeypatch.setattr(checkpoint_directory, "write_atomically", full_disk)
+    request = node.checkpoint(UID).with_suffix(".request")
+
+    request.touch()
+
+    until(lambda: not request.exists())
+    assert node.vendor.calls == []
+
+
+@pytest.mark.parametrize("has_cdi_file", [True, False], ids=["CDI file", "only a checkpoint"])
+def test_a_stopped_driver_unprepares_the_claim_when_it_starts(node, monkeypatch, has_cdi_file):
     node.stop()
+    if not has_cdi_file:
+        node.cdi_file(UID).unlink()
     monkeypatch.setattr(node_folders, "driver_runs", lambda _: False)
     del node.server.claims[UID]
 

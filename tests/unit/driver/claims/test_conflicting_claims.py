@@ -204,12 +204,21 @@ def test_the_capacity_of_a_removed_device_still_limits_its_shares(driver):
 
 
 def test_the_published_devices_tell_the_counters_of_those_that_the_driver_has_lost(driver):
-    driver.controller.hardware.set_pools(ONLY_PLAIN)
+    driver.start(pools=ONLY_PLAIN, recovers=False)
     PublishedFile(driver.folder / "plugin" / "published.json", DRIVER, "n1").write([POOL])
 
     assert driver.prepare("first", "plain", "half-0") == ""
     assert driver.prepare("second", "half-1") == ""
     assert "counter 'memory'" in driver.prepare("third", "quarter")
+
+
+def test_a_former_name_that_is_still_published_does_not_get_the_renamed_device(driver):
+    published = api.Pool("n1", (api.Device("former"),))
+    PublishedFile(driver.folder / "plugin" / "published.json", DRIVER, "n1").write([published])
+    driver.start(pools=POOLS)
+    assert driver.prepare("holder", "renamed") == ""
+
+    assert "is in use as renamed" in driver.prepare("late", "former")
 
 
 def test_counters_that_become_known_later_are_added_to_the_checkpoint(driver):

@@ -82,6 +82,15 @@ def test_a_removed_device_still_blocks_its_neighbours(driver):
     assert tainted(driver, replace(MIXED, devices=(PARTS[0], PARTS[2]))) == {"whole"}
 
 
+def test_a_device_that_spans_two_cards_is_tainted_if_one_is_kept(driver):
+    fail_to_unprepare(driver, "whole")
+    [of_card] = PARTS[1].consumes_counters
+    both = api.Device("both", consumes_counters=(of_card, replace(of_card, counter_set="second")))
+    [card] = MIXED.shared_counters
+    pool = replace(MIXED, devices=(both,), shared_counters=(card, replace(card, name="second")))
+    assert tainted(driver, pool) == {"both"}
+
+
 def test_a_device_of_several_nodes_is_not_tainted(driver):
     fail_to_unprepare(driver)
     assert tainted(driver, replace(MIXED, nodes=api.Nodes.ALL)) == set()

@@ -145,3 +145,13 @@ def test_a_server_that_cannot_select_by_pool_name_is_no_error():
     server = RecordingClient()
     server.refuse(400, "field label not supported: spec.pool.name")
     assert SliceClient(server, DRIVER, NODE).node_pool_names(["gpus"]) is None
+
+
+def test_a_restarted_publisher_without_a_node_gives_up_a_name_that_a_node_has_taken():
+    harness = PublisherInMemory(node=None)
+    fabric = pool("fabric", "x", nodes=Nodes.ALL)
+    harness.publish(fabric)
+    harness.api.pools_of_nodes = {"fabric": "slice 's' of node 'n2'"}
+    harness.start()
+    harness.publish(fabric)
+    assert harness.api.items == {}

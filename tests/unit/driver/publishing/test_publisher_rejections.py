@@ -84,6 +84,14 @@ def test_of_pools_with_one_name_none_is_published(harness: PublisherInMemory, mo
         assert "two pools named 'a'" in harness.publisher.last_error
 
 
+def test_a_fault_of_a_device_is_published_while_discovery_fails(harness) -> None:
+    harness.publish(pool("a", "x"))
+    broken = pool("a", device("x", taints=(DeviceTaint("a/broken", "NoSchedule"),)))
+    harness.handle(DiscoveryResult((broken,), error="discovery failed"))
+    harness.step()
+    assert [taint["key"] for taint in harness.api.devices("a")[0]["taints"]] == ["a/broken"]
+
+
 # -- rejected devices
 
 

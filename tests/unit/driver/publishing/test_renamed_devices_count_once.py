@@ -319,3 +319,15 @@ def test_a_part_in_use_leaves_the_counters_to_the_rest_of_its_shared_device(harn
     reported = replace(shared(gpu, lambda _: quarters(GPU)), shared_counters=CARD)
     found = share_again(harness, reported, 1)
     assert [name for name in found if "consumesCounters" in found[name]] == ["gpu"]
+
+
+def test_a_prepared_part_keeps_its_size_although_all_slices_were_lost(harness):
+    harness.prepared_results["claim"] = [AllocationResult("r", DRIVER, "a", "quarter-0")]
+    found = settle(harness, shared())
+    sizes = {name: found[name]["capacity"]["memory"]["value"] for name in found}
+    assert sizes == {"gpu": "60Gi", "quarter-0": "20Gi"}
+
+
+def test_a_prepared_former_name_blocks_its_device_although_all_slices_were_lost(harness):
+    harness.prepared_results["claim"] = [AllocationResult("r", DRIVER, "a", "old-0")]
+    assert list(settle(harness, renamed("new-0", "new-1"))) == ["new-1", "old-0"]

@@ -639,3 +639,14 @@ def test_a_removed_device_loses_the_taint_of_an_unregistered_driver_afterwards(h
     harness.publisher.limit_to_devices_in_use(False)
     harness.step()
     assert [taint["key"] for taint in harness.api.devices("a")[0]["taints"]] == [TAINT]
+
+
+def test_an_unregistered_driver_whose_discovery_fails_taints_a_device_only_once(harness):
+    harness.publish(pool("a", "x"))
+    harness.prepared = {"x"}
+    harness.start()
+    harness.publisher.limit_to_devices_in_use(True)
+    for _ in range(3):
+        harness.step()
+    (found,) = harness.api.devices("a")
+    assert [taint["key"] for taint in found["taints"]] == ["dragoman.internal/unregistered"]
