@@ -356,6 +356,16 @@ def test_a_damaged_cdi_file_without_a_checkpoint_may_stand_for_any_device(driver
     assert f"with UID {UID} is damaged" in driver.prepare("new", "gpu-2")
 
 
+def test_a_claim_whose_devices_are_unknown_does_not_hold_up_one_from_before_a_reboot(driver):
+    assert driver.prepare("healthy", "gpu-1") == ""
+    lose_both_files(driver, "gpu-0")
+
+    driver.start(boot="second", recovers=False)
+
+    assert "is damaged" in driver.prepare("new", "gpu-2")
+    assert driver.prepare("healthy") == ""
+
+
 def test_files_that_are_damaged_under_the_running_driver_block_only_their_device(driver):
     assert driver.prepare(UID, "gpu-0") == ""
     driver.server.failing["GET", "resourceclaims"] = 503
