@@ -367,7 +367,8 @@ def test_a_device_in_use_is_drained_although_it_is_not_published(admin: Admin) -
     printed = admin.dra("drain", "failed", "whole", "--dry-run")
     assert "/p: would be evicted" in printed
     assert "other partitions of the same hardware stay in service" in printed
-    assert "3 devices drained" in admin.dra("drain", "--node=node-1", f"--driver={admin.driver}")
+    printed = admin.dra("drain", "--node=node-1", f"--driver={admin.driver}", "--yes")
+    assert "3 devices drained" in printed
     assert admin.pods() == []
 
 
