@@ -182,7 +182,8 @@ def test_the_mount_of_the_code_is_added_to_the_volumes_of_the_project():
 
 def installed_by_make_kind(driver, folder):
     chart = str(MANIFESTS / "kind" / "mounted-code")
-    (folder / "own.yaml").write_text(yaml.safe_dump({"driver": {"profile": "acme", **driver}}))
+    driver = {"profile": "acme", "name": "acme.org", **driver}
+    (folder / "own.yaml").write_text(yaml.safe_dump({"driver": driver}))
     own = f"--values={folder / 'own.yaml'}"
     added = yaml.safe_load(helm.run(None, "template", chart, own, "--set=code=/code"))
     only = "--show-only=templates/driver.yaml"
