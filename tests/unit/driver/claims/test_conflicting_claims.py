@@ -61,7 +61,7 @@ POOL = api.Pool(
         shared(part("shared-half", memory=2)),
     ),
     CARDS,
-    current_name={"former": "renamed", "reused": "renamed"}.get,
+    current_name={"former": "renamed", "oldest": "renamed", "reused": "renamed"}.get,
 )
 SECOND_POOL = api.Pool(
     "second", (api.Device("plain"), api.Device("renamed"), part("whole", memory=4)), CARDS
@@ -87,6 +87,7 @@ CASES = {
         [["second/plain"]], ["plain", "second/plain"], "second/plain is in use"
     ),
     "a device under its former name": Case([["former"]], ["renamed"], "is in use as former"),
+    "two former names of one device": Case([["former"]], ["oldest"], "is in use as former"),
     "a namesake of the renamed device in another pool": Case([["former"]], ["second/renamed"]),
     "another device than the renamed one": Case([["former"]], ["plain"]),
     "a former name that another device has now": Case([["reused"]], ["renamed"]),
@@ -208,6 +209,7 @@ def test_the_published_devices_tell_the_counters_of_those_that_the_driver_has_lo
     PublishedFile(driver.folder / "plugin" / "published.json", DRIVER, "n1").write([POOL])
 
     assert driver.prepare("first", "plain", "half-0") == ""
+    assert "card-0" in driver.checkpoint("first").read_text()
     assert driver.prepare("second", "half-1") == ""
     assert "counter 'memory'" in driver.prepare("third", "quarter")
 
@@ -352,6 +354,18 @@ def test_a_device_that_the_other_instance_has_unprepared_is_free(instances):
     new.others_run = False  # the old instance has ended meanwhile
 
     assert new.prepare("second", "gpu-0") == ""
+
+
+def test_a_claim_that_the_other_instance_has_moved_leaves_both_devices_free(instances):
+    old, new = instances
+    new.others_run = True
+    assert new.prepare("moved", "gpu-0") == ""
+    assert old.prepare("moved", "gpu-1") == ""
+    assert "is in use" in new.prepare("rival", "gpu-1")
+
+    assert new.unprepare("moved") == ""
+
+    assert new.prepare("next", "gpu-0", "gpu-1") == ""
 
 
 def test_the_claims_of_an_instance_that_came_and_went_count(instances):

@@ -168,6 +168,22 @@ def test_a_cdi_file_of_the_first_release_reserves_its_device_in_every_pool(drive
     assert "is in use" in driver.prepare("of-another-pool", "second/gpu-0")
 
 
+def test_a_partition_in_a_cdi_file_without_pools_blocks_only_its_part_of_the_card(driver):
+    def part(name, slots):
+        consumed = api.CounterConsumption("card", {"slots": api.Counter.of(slots)})
+        return api.Device(name, consumes_counters=(consumed,))
+
+    parts = part("whole", 2), part("half-0", 1), part("half-1", 1)
+    card = api.Pool("n1", parts, (api.CounterSet("card", {"slots": api.Counter.of(2)}),))
+    lose_the_checkpoint(driver, "half-0")
+    as_the_first_release_wrote(driver.cdi_file(UID))
+
+    driver.start(pools=[card], recovers=False)
+
+    assert "counter 'slots'" in driver.prepare("rival", "whole")
+    assert driver.prepare("neighbour", "half-1") == ""
+
+
 def test_a_claim_of_the_first_release_gets_a_checkpoint_and_keeps_its_device(driver):
     lose_the_checkpoint(driver, "gpu-0", "gpu-1")
     as_the_first_release_wrote(driver.cdi_file(UID))
@@ -239,10 +255,12 @@ def test_an_unknown_claim_is_unprepared_once_and_its_failure_blocks_no_pod(drive
 
     assert driver.vendor.calls == ["unprepare unknown"]
     assert driver.vendor.unprepared == {"unknown": []}
+    assert driver.reasons == []
 
 
 ALLOCATED_DIFFERENTLY = {
     "another device": {"device": "gpu-1"},
+    "a namesake in another pool": {"device": "second/gpu-0"},
     "another node": {"device": "gpu-0", "node": "n2"},
     "another driver": {"device": result("gpu-0") | {"driver": "other.example.com"}},
 }
@@ -377,6 +395,17 @@ def test_files_that_are_damaged_under_the_running_driver_block_only_their_device
 
     assert "is in use" in driver.prepare("rival", "gpu-0")
     assert driver.prepare("neighbour", "gpu-1") == ""
+
+
+def test_a_share_whose_checkpoint_vanishes_does_not_take_the_whole_device(driver):
+    nic = api.Device("nic", allow_multiple_allocations=True)
+    driver.start(pools=[api.Pool("n1", (nic,))], recovers=False)
+    assert driver.prepare(UID, result("nic", shareID="a")) == ""
+
+    driver.checkpoint(UID).unlink()
+    driver.controller.prepared.load()
+
+    assert driver.prepare("neighbour", result("nic", shareID="b")) == ""
 
 
 def test_a_device_that_another_instance_has_added_is_reserved_by_the_cdi_file_alone(driver):

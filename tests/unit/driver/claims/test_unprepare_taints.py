@@ -128,6 +128,20 @@ def test_the_publisher_learns_at_once_that_the_taint_comes_and_goes(driver):
     assert published == [{"gpu-0"}, set()]
 
 
+def test_a_device_stays_tainted_when_another_failed_unprepare_succeeds(driver):
+    driver.start(recovers=False)
+    assert driver.prepare("a", "gpu-0") == ""
+    assert driver.prepare("b", "gpu-1") == ""
+    driver.vendor.failing = {"unprepare a", "unprepare b"}
+    assert driver.unprepare("a")
+    assert driver.unprepare("b")
+
+    driver.vendor.failing = {"unprepare b"}
+    assert driver.unprepare("a") == ""
+
+    assert tainted(driver) == {"gpu-1"}
+
+
 def test_a_slow_call_is_no_failure(driver):
     assert driver.prepare("a", "gpu-0") == ""
     driver.vendor.hold("unprepare a")
@@ -143,6 +157,19 @@ def test_the_next_instance_has_the_taint_before_it_calls_the_vendor(driver, boot
     fail_to_unprepare(driver)
     driver.start(boot=boot, recovers=False)
     assert tainted(driver) == {"gpu-0"}
+
+
+def test_an_unprepare_that_fails_in_another_instance_taints_the_device(driver):
+    fail_to_unprepare(driver)
+    driver.stop()
+    note = driver.checkpoint("a").with_suffix(".failed")
+    not_yet_written = note.rename(driver.folder / "note")
+    driver.start()
+    assert tainted(driver) == set()
+
+    not_yet_written.rename(note)
+
+    until(lambda: tainted(driver) == {"gpu-0"})
 
 
 def test_a_failure_from_before_a_rollback_does_not_taint_a_prepared_claim(driver):

@@ -339,6 +339,7 @@ def test_a_driver_that_stops_leaves_a_waiting_unprepare_to_its_successor(serial)
     assert "the driver is stopping" in unprepare.error()
     assert "unprepare old" not in serial.vendor.calls
     assert "old" in serial.holders()
+    assert serial.reasons == []
 
 
 def hang_in_the_first_recovery(driver, *names):

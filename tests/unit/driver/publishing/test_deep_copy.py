@@ -99,6 +99,22 @@ def test_lists_instead_of_tuples_are_not_written_again_after_a_restart(
     assert len(harness.api.writes) == writes
 
 
+def test_a_list_in_a_field_of_a_later_api_is_written_only_when_it_changes(
+    harness: PublisherInMemory,
+) -> None:
+    lanes = [0]
+    mine = pool("a", device("x", unknown={"lanes": lanes}))
+    harness.publish(*discovered(mine))
+    writes = len(harness.api.writes)
+    harness.start()
+    harness.publish(*discovered(mine))
+    assert len(harness.api.writes) == writes
+
+    lanes.append(1)
+    harness.publish(*discovered(mine))
+    assert harness.api.devices("a") == [{"name": "x", "lanes": [0, 1]}]
+
+
 def test_unchanged_devices_are_the_same_objects() -> None:
     one = pool("a", *(device(f"d-{n}", attributes={"a": 1}) for n in range(3)))
     discovery = Discovery(lambda: [one], lambda _: None, rescan=1.0)
