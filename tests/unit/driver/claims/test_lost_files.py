@@ -9,7 +9,7 @@ import pytest
 
 from dra_core.errors import StorageError
 from dra_driver import api
-from dra_driver.claims import checkpoint_directory
+from dra_driver.claims import checkpoint_directory, node_hardware
 from dra_driver.claims.orphans import OrphanPolicy
 from dra_driver.linux.files import TEMPORARY_SUFFIX
 from dra_testing.driver.claims_in_memory import POOL, TICK, result, until
@@ -319,7 +319,8 @@ def test_a_deleted_claim_whose_devices_are_unknown_blocks_nothing(driver):
     driver.start()
 
     assert prepare_when_possible(driver, "new", "gpu-0") == ""
-    assert driver.vendor.calls == ["prepare new"]
+    assert driver.prepare("of-another-pool", "second/gpu-0") == ""
+    assert driver.vendor.calls == ["prepare new", "prepare of-another-pool"]
     assert driver.reasons == ["ClaimRecordDamaged"]
 
 
@@ -488,6 +489,20 @@ def test_changed_edits_prepare_no_claim_that_may_be_on_another_node(presumed):
         presumed.edits_changed.set()
         presumed.wait_for_call("prepare neighbour", times)
     assert f"prepare {UID}" not in presumed.vendor.calls
+
+
+def test_a_claim_that_may_be_on_another_node_is_only_reserved_while_discovery_fails(
+    driver, monkeypatch
+):
+    monkeypatch.setattr(node_hardware, "_DISCOVERY_WAIT", 0)
+    lose_both_files(driver, "fabric/fab-0", node="")
+    driver.start(pools=None)
+    driver.controller.hardware.scanned.set()  # pools() has raised
+
+    until(lambda: driver.finished("recover", "done") >= 2)
+
+    assert driver.vendor.calls == []
+    assert "is in use" in driver.prepare("rival", "fabric/fab-0", node="")
 
 
 def test_a_checkpoint_that_cannot_be_written_reserves_no_device(driver, monkeypatch):
