@@ -43,7 +43,7 @@ def dra(platform, *arguments):
         ("--help", "undrain"),
         ("cel 1+1==2", "type bool"),
         (f"lint {EXAMPLES}", "0 errors"),
-        ("host classes", "host-fuse"),
+        ("host classes -f sets.yaml", "host-fuse"),
         ("devices {}", "0 devices"),
         ("doctor {}", "Kubernetes 1.37"),
         ("explain pod/none {}", "does not exist"),
@@ -51,8 +51,10 @@ def dra(platform, *arguments):
     ],
     ids=lambda value: value.split()[0],
 )
-def test_a_command_runs_without_linux(embedded_api, tmp_path, command, printed):
+def test_a_command_runs_without_linux(embedded_api, tmp_path, monkeypatch, command, printed):
     file = kubeconfig.write(tmp_path / "config", embedded_api.url)
+    (tmp_path / "sets.yaml").write_text("sets: {fuse: {enabled: true}}")
+    monkeypatch.chdir(tmp_path)
     done = dra("win32", *command.format(f"--kubeconfig={file}").split())
     assert printed in done.stdout + done.stderr
     assert "Traceback" not in done.stderr
