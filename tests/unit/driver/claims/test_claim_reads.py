@@ -5,6 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from dra_core.errors import ApiUnavailable
 from dra_core.model.claims import ClaimReference
 from dra_driver.claims import recovery_loop
 from dra_driver.claims.claim_client import ClaimClient
@@ -33,6 +34,13 @@ def test_claims_are_found_on_every_page():
         items = [{"metadata": {"namespace": uid, "name": "same", "uid": uid}} for uid in uids]
         server.answer({"metadata": {"continue": token}, "items": items})
     assert [claim.namespace for claim in ClaimClient(server).find({"a", "c"})] == ["a", "c"]
+
+
+def test_an_answer_without_a_uid_does_not_show_that_the_claim_is_deleted():
+    server = ClaimServer()
+    server.answer({"metadata": {"name": "a"}, "spec": {}})
+    with pytest.raises(ApiUnavailable, match="is not a ResourceClaim"):
+        ClaimClient(server).read(ClaimReference("team", "a", "a"))
 
 
 @pytest.fixture

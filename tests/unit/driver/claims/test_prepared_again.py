@@ -6,6 +6,7 @@ from dataclasses import dataclass
 import pytest
 
 from dra_driver import api
+from dra_driver.linux import files
 from dra_testing.driver.claims_in_memory import POOL, result, until
 
 
@@ -287,3 +288,14 @@ def test_only_a_new_claim_is_refused_for_its_size(driver):
 
     assert "is too large" in driver.prepare("new")
     assert driver.prepare("running") == ""
+
+
+def test_a_new_boot_id_of_the_machine_has_its_claims_prepared_again(driver, monkeypatch):
+    monkeypatch.setattr(files, "boot_id", lambda: "first")
+    driver.start(boot=None)
+    assert driver.prepare("a", "gpu-0") == ""
+
+    monkeypatch.setattr(files, "boot_id", lambda: "second")
+    driver.start(boot=None)
+
+    driver.wait_for_call("prepare a")
