@@ -290,10 +290,14 @@ def test_only_a_new_claim_is_refused_for_its_size(driver):
     assert driver.prepare("running") == ""
 
 
-def test_a_new_boot_id_of_the_machine_has_its_claims_prepared_again(driver, monkeypatch):
+def test_only_a_new_boot_id_of_the_machine_has_its_claims_prepared_again(driver, monkeypatch):
     monkeypatch.setattr(files, "boot_id", lambda: "first")
     driver.start(boot=None)
     assert driver.prepare("a", "gpu-0") == ""
+
+    driver.start(boot=None)
+    assert driver.prepare("a") == ""
+    assert driver.vendor.calls == []
 
     monkeypatch.setattr(files, "boot_id", lambda: "second")
     driver.start(boot=None)
