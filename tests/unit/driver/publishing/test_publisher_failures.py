@@ -333,3 +333,12 @@ def test_a_new_device_is_not_published_even_once_without_a_field_that_it_needs(h
     harness.api.writes.clear()
     harness.publish(pool("a", "y", device("x", binds_to_node=True)))
     assert harness.api.writes == []
+
+
+def test_a_slice_that_has_lost_its_annotations_is_still_updated(harness) -> None:
+    harness.publish(pool("a", "x", "y"))
+    (item,) = harness.api.items.values()
+    del item["metadata"]["annotations"]
+    harness.start()
+    harness.publish(pool("a", "y"))
+    assert harness.api.names("a") == ["y"]

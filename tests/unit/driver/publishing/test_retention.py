@@ -408,6 +408,17 @@ def test_removed_devices_stay_while_claims_cannot_be_listed(
     assert harness.api.names("a") == ["y"]
 
 
+def test_a_device_that_was_unused_at_its_last_removal_stays_while_claims_cannot_be_listed(
+    harness: PublisherInMemory,
+) -> None:
+    for names in ("x", "y"), ("y",), ("x", "y"), ("x", "y"):
+        harness.publish(pool("a", *names))
+    harness.now += CHECK_INTERVAL
+    harness.claim_error = ApiUnavailable("no answer")
+    harness.publish(pool("a", "y"))
+    assert tainted(harness) == ["a/x"]
+
+
 def test_a_cdi_file_contains_the_devices_of_its_claim() -> None:
     def held(**fields: Any) -> frozenset[DeviceId] | None:
         result = AllocationResult("r", DRIVER, PoolName("n1/a"), DeviceName("x"), **fields)
