@@ -97,6 +97,7 @@ class Site:
             f"--identity={name}",
             "--lease-namespace=default",
             "--mode=evict",
+            "--allocation-metrics",
         )
         self.wait(f"{name} is synced", lambda: "caches synced" in self.sandbox.log(name))
 
