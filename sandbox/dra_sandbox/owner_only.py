@@ -6,7 +6,6 @@ import os
 import re
 import socket
 import struct
-import sys
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -83,7 +82,7 @@ def _is_other_user(client: Address, server: Address) -> bool:
 
 def _look_up(local: Address, remote: Address) -> _Socket | None:
     """Returns the TCP socket with these addresses, or None if this system shows none."""
-    if sys.platform != "linux":
+    if not hasattr(socket, "AF_NETLINK"):
         return None
     ports = struct.pack("!HH", local[1], remote[1])
     addresses = socket.inet_aton(local[0]), socket.inet_aton(remote[0])
