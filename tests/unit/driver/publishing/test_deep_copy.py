@@ -82,6 +82,18 @@ def test_a_device_that_its_driver_changes_in_place_is_written(harness: Publisher
     assert shared == [{"name": "c", "counters": {"memory": {"value": "2"}}}]
 
 
+def test_a_consumption_that_is_changed_in_place_is_written(harness):
+    used = {"m": Counter(Quantity.parse("1"))}
+    sets = [CounterSet("c", {"m": Counter(Quantity.parse("2"))})]
+    part = device("x", consumes_counters=(CounterConsumption("c", used),))
+    mine = pool("a", part, shared_counters=sets)
+    harness.publish(*discovered(mine))
+    used["m"] = Counter(Quantity.parse("2"))
+    harness.publish(*discovered(mine))
+    (published,) = harness.api.devices("a")
+    assert published["consumesCounters"] == [{"counterSet": "c", "counters": {"m": {"value": "2"}}}]
+
+
 def test_lists_instead_of_tuples_are_not_written_again_after_a_restart(
     harness: PublisherInMemory,
 ) -> None:
