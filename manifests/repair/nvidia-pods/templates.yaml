@@ -10,6 +10,8 @@ template:
     containers:
       - name: reset
         image: ubuntu:22.04
+        # Copies the end of the log to the repair's status and to an Event. Remove it if your command prints secrets.
+        terminationMessagePolicy: FallbackToLogsOnError
         # Needs the Pod Security level privileged, which you must grant: see docs/operate/repair.md.
         securityContext: {privileged: true}
         command:
@@ -140,6 +142,7 @@ template:
       # Such a card passes the sample, and after a reboot it is tested without the reset's check.
       - name: rows
         image: nvcr.io/nvidia/k8s/cuda-sample:vectoradd-cuda12.5.0-ubuntu22.04
+        terminationMessagePolicy: FallbackToLogsOnError
         command:
           - sh
           - -c
@@ -151,3 +154,4 @@ template:
       # Adds two vectors on the GPU. It shows that CUDA works, and is no test of memory or under load.
       - name: test
         image: nvcr.io/nvidia/k8s/cuda-sample:vectoradd-cuda12.5.0-ubuntu22.04
+        terminationMessagePolicy: FallbackToLogsOnError

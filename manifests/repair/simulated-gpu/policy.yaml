@@ -27,6 +27,7 @@ template:
     containers:
       - name: reset
         image: busybox:1.37
+        terminationMessagePolicy: FallbackToLogsOnError
         command: [sh, -c, 'rm -f "/faults/${REPAIR_DEVICE:?}"']
         volumeMounts:
           - {name: faults, mountPath: /faults}
@@ -46,4 +47,5 @@ template:
     containers:
       - name: test
         image: busybox:1.37
+        terminationMessagePolicy: FallbackToLogsOnError
         command: [sh, -c, ls /dev/sim-gpu*]

@@ -8,6 +8,7 @@ import pytest
 
 from dra_core.errors import ApiForbidden, ApiUnavailable, InvalidValue
 from dra_core.repair.repair_policy import LABEL, Spec
+from dra_core.wire.pods import containers_of
 from dra_testing.plugins.soak import cases
 from dra_testing.repair.repair_simulation import KEY, SPEC, RepairSimulation
 
@@ -105,6 +106,25 @@ def test_any_message_of_a_driver_is_safe_in_a_variable(stored):
     cluster.run(20)
     variables = cluster.created[1]["spec"]["containers"][0]["env"]
     assert {"name": "REPAIR_FAULT", "value": "Unhealthy: bus lost $$(HOME) \U0001f525"} in variables
+
+
+@pytest.mark.parametrize("chosen", [None, "File", "FallbackToLogsOnError"])
+def test_only_the_template_decides_whether_a_log_becomes_the_message(chosen):
+    def template(name):
+        container = {"name": name}
+        if chosen:
+            container["terminationMessagePolicy"] = chosen
+        first = container | {"name": "first"}
+        return {"spec": {"initContainers": [first], "containers": [container]}}
+
+    cluster = RepairSimulation(1)
+    cluster.template = template
+    cluster.fail(GPU)
+    cluster.run(20, repaired_by_pod(cluster))
+
+    _, reset, _, test = cluster.created
+    containers = [*containers_of(reset), *containers_of(test)]
+    assert [item.get("terminationMessagePolicy") for item in containers] == [chosen] * 4
 
 
 def test_it_stays_out_without_a_loop_while_the_taint_remains_or_the_slice_is_missing():
