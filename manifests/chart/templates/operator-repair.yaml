@@ -1,3 +1,4 @@
+{{- include "dragoman.checkReboots" . }}
 {{- if and .Values.operator.enabled (.Values.operator.repair).enabled }}
 {{- $values := .Values.operator.repair }}
 {{- $account := printf "%s-operator" (include "dragoman.fullname" .) }}

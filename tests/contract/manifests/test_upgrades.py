@@ -6,13 +6,14 @@ The controllers and the scheduler are real. The test stands in for the kubelet o
 import json
 import os
 import re
+import shlex
 import subprocess
 import time
 
 import pytest
 
 from testcluster import helm
-from testcluster.errors import ApiError
+from testcluster.errors import ApiError, ClusterError
 from testcluster.fixtures import running
 from testcluster.polling import wait_for
 from testcluster.repository import MANIFESTS, REPOSITORY
@@ -191,6 +192,42 @@ def test_no_changed_value_deletes_what_users_wrote(cluster, released):
     upgrade(cluster, "new", crds={"keep": False})
     helm.run(cluster, "uninstall", "dragoman")
     assert remaining(cluster) == ["Namespace"]
+
+
+def test_the_history_of_repairs_outlasts_an_uninstall_that_keeps_no_other_crd(cluster):
+    upgrade(cluster, "new", operator=REPAIR, crds={"keep": False})
+    helm.run(cluster, "uninstall", "dragoman")
+
+    assert remaining(cluster) == ["Namespace"]
+    history = cluster.kubectl_json("get", "crd/devicerepairs.dragoman.internal")
+    assert "deletionTimestamp" not in history["metadata"]
+
+
+def test_reboot_requests_cannot_be_turned_off_while_a_node_has_one(cluster):
+    def set_request(status):
+        condition = {"type": "DeviceNeedsReboot", "status": status}
+        cluster.api("PATCH", "/api/v1/nodes/node-a/status", {"status": {"conditions": [condition]}})
+
+    reboots = {"repair": {"enabled": True, "reboots": {"enabled": True}}}
+    upgrade(cluster, "new", operator=reboots)
+    set_request("True")
+    upgrade(cluster, "newer", operator=reboots)
+    second_driver = ("upgrade", "--install", "second", str(helm.CHART))
+    for _ in ("install", "upgrade"):
+        values = {"driver": {"profile": "gpu"}, "operator": {"enabled": False}}
+        helm.run(cluster, *second_driver, values=values)
+
+    for operator in (REPAIR, {"repair": {"enabled": False}}, reboots | {"enabled": False}):
+        with pytest.raises(ClusterError, match="node node-a has the condition") as refused:
+            upgrade(cluster, "new", operator=operator)
+
+    (advice,) = re.findall(r"kubectl (patch node .*')", str(refused.value))
+    cluster.kubectl(*shlex.split(advice))
+    upgrade(cluster, "new", operator=REPAIR)
+
+    upgrade(cluster, "new", operator=reboots)
+    set_request("False")
+    upgrade(cluster, "new", operator=REPAIR)
 
 
 def test_overlays_are_upgraded_and_moved_to_helm_and_upgraded(cluster, released, tmp_path):
