@@ -5,6 +5,7 @@ from __future__ import annotations
 import concurrent.futures
 import contextlib
 import ctypes
+import fcntl
 import os
 import signal
 import socket
@@ -138,11 +139,14 @@ def test_an_unfinished_file_of_a_killed_process_is_removed(
     harness = DriverHarness(short_path, control_plane.kubeconfig)
     claims = Claims(control_plane, harness.node)
     claim = claims.make([AllocatedDevice("gpu-0")])
-    program = interrupted("KILL")
-    first = serving(start_driver(*harness.arguments(), program=program))
-    with pytest.raises(grpc.RpcError):
-        harness.kubelet().prepare(claim, timeout=10)
-    assert first.process.wait(10) == -signal.SIGKILL
+    harness.plugin_dir.mkdir(parents=True)
+    # The driver must not publish, or it could be killed while it writes published.json instead.
+    with (harness.plugin_dir / "publisher.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        first = serving(start_driver(*harness.arguments(), program=interrupted("KILL")))
+        with pytest.raises(grpc.RpcError):
+            harness.kubelet().prepare(claim, timeout=10)
+        assert first.process.wait(10) == -signal.SIGKILL
     assert harness.unfinished_checkpoints()
 
     serving(start_driver(*harness.arguments()))
