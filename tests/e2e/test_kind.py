@@ -429,7 +429,8 @@ def test_a_second_release_gives_pods_devices_of_the_host(cluster: Kind) -> None:
         items = cluster.kubectl_json("get", "resourceslices")["items"]
         return {device["name"] for item in items for device in item["spec"]["devices"]}
 
-    settings = "--set=image.tag=dev,operator.enabled=false"
+    offered = "driver.profile=host,sets.fuse.enabled=true"
+    settings = f"--set=image.tag=dev,operator.enabled=false,{offered}"
     helm("install", "host", "manifests/chart", settings)
     try:
         helm("test", "host")

@@ -90,7 +90,7 @@ def card(cluster, start_driver, tmp_path):
     made.driver.finish()
 
 
-def test_a_pod_that_joins_during_a_failed_unprepare_has_its_device(cluster, card):
+def test_a_pod_that_joins_during_a_failed_unprepare_starts_only_after_the_wipe(cluster, card):
     card.start_pod("old", "shared")
     card.namespace.running("old", timeout=LONG)
     card.delete_while_busy("old")
@@ -98,18 +98,21 @@ def test_a_pod_that_joins_during_a_failed_unprepare_has_its_device(cluster, card
     card.start_pod("new", "shared")
 
     if cluster.version.startswith("1.36"):
-        card.namespace.running("new", timeout=LONG)
+        refusal = "/dev/a-device-of-the-claim-is-absent"
+        wait_for("the runtime refuses", lambda: refusal in str(card.namespace.get("events")), LONG)
         wait_for("the old pod is gone", lambda: card.pod_names() == ["new"], LONG)
         calls, recoveries = card.calls(), card.recoveries()
         card.busy.unlink()
         wait_for("the driver looks at the claim", lambda: card.recoveries() > recoveries, LONG)
         assert card.calls() == calls
+        card.namespace.delete("pod", "new")
+        card.start_pod("new", "shared")
     else:
         refusal = "ResourceClaim shared is being unprepared"
         wait_for("it is held back", lambda: refusal in str(card.namespace.get("events")), LONG)
         card.busy.unlink()
-        card.namespace.running("new", timeout=LONG)
-        assert card.calls()[-2:] == ["unprepare", "prepare"]
+    card.namespace.running("new", timeout=LONG)
+    assert card.calls()[-2:] == ["unprepare", "prepare"]
     assert len(card.cdi_files()) == 1
     card.namespace.delete("pod", "new")
     assert card.cdi_files() == []

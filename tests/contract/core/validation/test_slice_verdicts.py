@@ -121,9 +121,18 @@ def compared(ours: Ours, verdict: Verdict, old: JSON | None = None) -> str:
         return text
     assert ours.spec is not None
     stored = _undated(verdict.stored["spec"], ours.spec)
-    if stored == ours.spec:
+    if stored == _serialized(ours.spec):
         return ""
     return f"stored  {json.dumps(stored)}\noffline {json.dumps(ours.spec)}"
+
+
+def _serialized(spec: JSON) -> JSON:
+    """Without empty lists in attributes, which the server validates but does not store."""
+    result = copy.deepcopy(spec)
+    for device in result.get("devices", []):
+        for name, attribute in device.get("attributes", {}).items():
+            device["attributes"][name] = {k: v for k, v in attribute.items() if v != []}
+    return result
 
 
 def _undated(stored: JSON, ours: JSON) -> JSON:

@@ -217,6 +217,8 @@ def test_an_eviction_stays_scheduled_during_an_outage(
     harness.pod_with("dev-1", "b")
     harness.rule("after", device="dev-1")
     wait_for("the watches work again", lambda: harness.remaining() == set(), timeout=30)
+    # Each watch has its own backoff, and the evictions did not need that of the slices.
+    wait_for("all watches work", lambda: "watches are healthy" in operator.get("/readyz")[1], 60)
 
 
 def test_the_operator_writes_nothing_but_conditions_to_objects(
