@@ -94,3 +94,18 @@ def test_doctor_is_not_suggested_for_a_typo(explain):
     text = explain(*node("n1", 1), template(request("gpu", "gpu.exmaple.com")))
     assert "(tried)" in text
     assert "dra doctor" not in text
+
+
+@pytest.mark.parametrize(
+    ("key", "is_advised"),
+    [
+        ("dragoman.internal/unregistered", False),
+        ("gpu.example.com/replaced", False),
+        ("gpu.example.com/number-reused", False),
+        ("gpu.amd.com/memory-partition-conflict", False),
+        ("example.com/reserved", True),
+    ],
+)
+def test_no_toleration_is_advised_for_a_device_that_its_driver_holds_back(explain, key, is_advised):
+    text = explain(*node("n1", tainted(key)), template())
+    assert ("with the toleration" in text) is is_advised

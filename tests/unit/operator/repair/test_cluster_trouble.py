@@ -382,3 +382,30 @@ def test_a_failed_unprepare_starts_only_a_repair_that_names_its_taint(pattern, i
     cluster.fail(cluster.cards[0], key=UNPREPARE_FAILED_KEY, value="")
     cluster.run(10)
     assert bool(cluster.drains) is is_repaired
+
+
+@pytest.mark.parametrize(
+    "key",
+    [
+        "gpu.example.com/replaced",
+        "host.dragoman.internal/number-reused",
+        "gpu.amd.com/memory-partition-conflict",
+    ],
+)
+@pytest.mark.parametrize(("field", "is_repaired"), [("keyPrefix", False), ("key", True)])
+def test_sound_hardware_is_repaired_only_if_the_policy_names_its_taint(key, field, is_repaired):
+    pattern = key if field == "key" else key.partition("/")[0]
+    taints = [{field: pattern, "effects": ["NoSchedule"]}]
+    cluster = FleetSimulation(when={"taints": taints, "for": "0s"})
+    cluster.fail(cluster.cards[0], key=key, value="")
+    cluster.run(10)
+    assert bool(cluster.drains) is is_repaired
+
+
+@pytest.mark.parametrize("name", ["unhealthy", "removed"])
+def test_a_prefix_matches_the_faults_of_a_driver(name):
+    taints = [{"keyPrefix": "gpu.example.com/", "effects": ["NoSchedule"]}]
+    cluster = FleetSimulation(when={"taints": taints, "for": "0s"})
+    cluster.fail(cluster.cards[0], key=f"gpu.example.com/{name}", value="")
+    cluster.run(10)
+    assert cluster.drains
