@@ -42,10 +42,10 @@ _TASKS = {
         "cel": ("cel", "Evaluate a CEL expression as the scheduler does"),
     },
     "Take devices out of service": {
-        "cordon": ("drain", "Mark devices as unschedulable"),
-        "drain": ("drain", "Cordon devices and evict their pods"),
-        "undrain": ("undrain", "Return drained or cordoned devices to service"),
-        "uncordon": ("undrain", "Return devices to service (an alias of undrain)"),
+        "cordon": ("drain.drain", "Mark devices as unschedulable"),
+        "drain": ("drain.drain", "Cordon devices and evict their pods"),
+        "undrain": ("drain.undrain", "Return drained or cordoned devices to service"),
+        "uncordon": ("drain.undrain", "Return devices to service (an alias of undrain)"),
         "repair": ("repair", "Repair a card, or list past repairs"),
     },
     "Run a driver": {

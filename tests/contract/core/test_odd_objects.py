@@ -11,8 +11,8 @@ import re
 
 import pytest
 
-from dra_cli.commands.drain_forecast import forecast
-from dra_cli.inputs.drained_pods import risks
+from dra_cli.commands.drain.drained_pods import risks
+from dra_cli.commands.drain.forecast import forecast
 from dra_core.claims.configuration import configuration
 from dra_core.errors import InvalidObject
 from dra_core.model.claims import ClaimReference

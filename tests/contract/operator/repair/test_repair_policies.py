@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from dra_cli.commands import drain_progress
+from dra_cli.commands.drain import progress
 from dra_core.control import maintenance
 from dra_core.repair.repair_policy import KIND, PATH
 from dra_sandbox.sandbox import Sandbox
@@ -207,7 +207,7 @@ def test_without_an_operator_a_drain_says_so_at_once():
 @pytest.mark.slow
 @pytest.mark.any_cluster
 def test_a_drain_notices_a_dead_operator_and_trusts_no_old_status(monkeypatch):
-    monkeypatch.setattr(drain_progress, "_SILENT", 1.0)
+    monkeypatch.setattr(progress, "_SILENT", 1.0)
     with Sandbox.start(fixtures.unique_name("r"), nodes=["n"]) as sandbox:
         api, flag = Api(sandbox.url).ok, f"--kubeconfig={sandbox.kubeconfig}"
         publish(SimpleNamespace(api=api), "gpu.example.com", "n", gpus(2, failed=False))
@@ -222,7 +222,7 @@ def test_a_drain_notices_a_dead_operator_and_trusts_no_old_status(monkeypatch):
 
         def kill_when_cordoned():
             wait_for("Cordoned", lambda: "Cordoned" in str(api("GET", maintenance.PATH)), LONG)
-            monkeypatch.setattr(drain_progress, "_NO_OPERATOR", 1.5)
+            monkeypatch.setattr(progress, "_NO_OPERATOR", 1.5)
             operator.kill()
 
         with ThreadPoolExecutor() as pool:

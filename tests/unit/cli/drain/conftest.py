@@ -1,6 +1,7 @@
 import pytest
 
-from dra_cli.commands import drain, repair
+from dra_cli.commands import repair
+from dra_cli.commands.drain import drain
 from dra_testing.operator.drain_commands import DrainCommands, board
 
 

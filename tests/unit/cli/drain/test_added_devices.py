@@ -2,7 +2,7 @@
 
 import pytest
 
-from dra_cli.commands import drain, drain_progress
+from dra_cli.commands.drain import drain, progress
 from dra_core.control.maintenance import ADDED, PARTITIONS_LEFT, PATH, Maintenance
 from dra_testing.objects.builders import device
 from dra_testing.operator.drain_commands import DRIVER, board, item, partition
@@ -137,7 +137,7 @@ def test_a_region_in_another_part_is_not_said_to_stay_in_service(
             status = {"phase": "Done", "message": "drained", "devices": 1, "details": [detail]}
             status |= {"observedGeneration": part.generation, "answered": part.asked}
             lab.api.ok("PATCH", f"{PATH}/{part.name}/status", {"status": status})
-        return drain_progress.follow(client, parts, timeout)
+        return progress.follow(client, parts, timeout)
 
     monkeypatch.setattr(drain, "follow", follow)
     lab.store(RELEASED_NAME, item("b0"))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dra_cli.commands.derived_names import default_name
+from dra_cli.commands.drain.derived_names import default_name
 from dra_core.control.maintenance import ASKED, DERIVED_NAME, PATH, POLICY_LABEL, Selector
 from dra_testing.objects.builders import device
 from dra_testing.operator.drain_commands import item
@@ -92,32 +92,17 @@ def test_an_unnamed_drain_stays_unnamed_while_it_shrinks(lab, is_from_0_12_0):
         assert lab.out_of_service() == set(names[number:])
 
 
-@pytest.mark.parametrize(
-    "returned",
-    [
-        pytest.param(["n1d0"], id="the first"),
-        pytest.param(["n1d2", "n2d1"], id="later ones"),
-        pytest.param(["n1d0", "n1d2"], id="a whole node"),
-        pytest.param(["n1a"], id="one that is not published"),
-    ],
-)
-def test_a_drain_that_0_12_0_has_shrunk_is_unnamed(lab, returned):
-    name = derived(*sorted({*returned, "n2d0", "n2d3"}))
-    lab.store(name, *items(*returned, "n2d0", "n2d3"), metadata=BY_DRA)
+def test_a_drain_that_was_shrunk_without_the_annotation_counts_as_named(lab):
+    name = derived("n1d0", "n2d0", "n2d3")
+    lab.store(name, *items("n1d0", "n2d0", "n2d3"), metadata=BY_DRA)
     lab.edit(name, devices=items("n2d0", "n2d3"))
-    assert f"{name} configured" in lab.run("drain n2d0 n2d3").out
-    lab.run("undrain n2d0")
+
+    refused = lab.dra("undrain n2d0")
+
+    assert refused.status == 1
+    assert lab.devices() == {name: ["n2d0", "n2d3"]}
+    lab.run(refused.err.partition("run: dra ")[2])
     assert lab.devices() == {name: ["n2d3"]}
-
-
-@pytest.mark.slow
-def test_a_drain_that_0_12_0_has_shrunk_by_many_devices_is_unnamed(lab):
-    names = [f"n1d{number:02}" for number in range(40)]
-    lab.publish(*map(device, names))
-    lab.store(derived(*names), *items(*names), metadata=BY_DRA)
-    lab.edit(derived(*names), devices=items("n1d39"))
-    lab.run("undrain n1d39")
-    assert lab.devices() == {}
 
 
 def test_a_name_returns_devices_from_the_further_parts_of_its_drain_alone(lab):

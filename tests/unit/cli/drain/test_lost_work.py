@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from dra_cli.commands import drain, drain_setup
+from dra_cli.commands.drain import drain, setup
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.repair import device_repair, repair_policy
 from dra_testing.api.fault_proxy import FaultProxy
@@ -83,7 +83,7 @@ def test_a_pod_that_loses_nothing_needs_no_yes(lab, command, pod):
 @pytest.mark.parametrize(("answer", "begins"), [("n", False), ("y", True)])
 @pytest.mark.parametrize("command", ["drain b0", "repair start b0"])
 def test_a_terminal_is_asked(lab, monkeypatch, command, answer, begins):
-    monkeypatch.setattr(drain_setup, "is_interactive", lambda: True)
+    monkeypatch.setattr(setup, "is_interactive", lambda: True)
     add_policy(lab)
     lab.add_pod("work", "b0", **volume())
     dra(*command.split(), f"--kubeconfig={lab.kubeconfig}", stdin=f"{answer}\n")

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from dra_cli.commands import drain_setup, undrain_progress
+from dra_cli.commands.drain import setup, undrain_progress
 from dra_core.control.maintenance import KIND, PATH, TAINT_KEY
 from dra_service.kube.credentials import Credentials
 from dra_service.kube.kubeconfig import Target
@@ -74,7 +74,7 @@ def test_it_gives_up_only_after_90_seconds_without_progress(
     monkeypatch: pytest.MonkeyPatch, stuck: int, status: int, seconds: int
 ) -> None:
     collector = SlowCollector(stuck)
-    monkeypatch.setattr(drain_setup, "connect", lambda _: (collector, "default"))
+    monkeypatch.setattr(setup, "connect", lambda _: (collector, "default"))
     monkeypatch.setattr(undrain_progress, "time", collector)
     assert (dra("undrain", "--name=all").status, collector.now) == (status, seconds)
 
@@ -83,7 +83,7 @@ def test_a_finalizer_is_named_at_once_and_at_the_end(monkeypatch):
     collector = SlowCollector(RULES)
     monkeypatch.setitem(MAINTENANCE["metadata"], "finalizers", ["example.com/audit"])
     monkeypatch.setitem(MAINTENANCE["metadata"], "deletionTimestamp", "2026-01-01T00:00:00Z")
-    monkeypatch.setattr(drain_setup, "connect", lambda _: (collector, "default"))
+    monkeypatch.setattr(setup, "connect", lambda _: (collector, "default"))
     monkeypatch.setattr(undrain_progress, "time", collector)
     done = dra("undrain", "--name=all")
     assert done.status == 1

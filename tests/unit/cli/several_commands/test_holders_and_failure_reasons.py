@@ -6,7 +6,7 @@ import json
 import pytest
 import yaml
 
-from dra_cli.commands import drain_forecast
+from dra_cli.commands.drain import forecast as drain_forecast
 from dra_core import wire
 from dra_core.cluster.inventory import is_noted
 from dra_core.cluster.snapshot import ClusterSnapshot

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from dra_cli.commands import drain_forecast
+from dra_cli.commands.drain import forecast as drain_forecast
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.model.devices import DeviceId
 from dra_testing.objects import builders

@@ -12,8 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from dra_cli import terminal
-from dra_cli.commands import drain_setup
-from dra_cli.inputs import drained_pods
+from dra_cli.commands.drain import drained_pods, setup
 from dra_core.model.devices import DeviceId
 
 if TYPE_CHECKING:
@@ -24,7 +23,7 @@ def may_drain(client: ApiClient, devices: Collection[DeviceId], *, has_deadline:
     """Returns whether to go ahead with evicting the pods of the devices. Raises ApiError."""
     if not devices:
         return True
-    of_size = drain_setup.is_interactive()
+    of_size = setup.is_interactive()
     risks = drained_pods.risks(client, devices, of_size=of_size, has_deadline=has_deadline)
     return is_confirmed("Drain the devices?", risks, ())
 
@@ -37,7 +36,7 @@ def is_confirmed(
         terminal.notice(text)
     if yes or not (losses or remarks):
         return True
-    if drain_setup.is_interactive():
+    if setup.is_interactive():
         if click.confirm(question, err=True):
             return True
         terminal.notice("nothing was changed")

@@ -4,7 +4,7 @@ A status goes stale when the operator dies, so even ``Done`` may no longer be tr
 therefore writes a random value to an annotation (the *question*), which a running operator copies
 to the status (the *answer*).
 
-The *parts* of a drain are its DeviceMaintenances. There is usually one; see ``drain_names``.
+The *parts* of a drain are its DeviceMaintenances. There is usually one; see ``names``.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from dra_cli import terminal
-from dra_cli.commands.drain_names import Parts
+from dra_cli.commands.drain.names import Parts
 from dra_core.control.maintenance import (
     ASKED,
     DEVICES_MAX,

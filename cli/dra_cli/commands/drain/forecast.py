@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from typing import TYPE_CHECKING, Final
 
-from dra_cli.inputs import cluster, drained_pods
+from dra_cli.commands.drain import drained_pods
+from dra_cli.inputs import cluster
 from dra_cli.outputs import explanations
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import ANY_DRAIN_TAINT, TAINT_KEY

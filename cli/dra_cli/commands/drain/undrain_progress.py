@@ -12,7 +12,7 @@ from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Final
 
 from dra_cli import terminal
-from dra_cli.commands.drain_setup import list_maintenances, read_taints
+from dra_cli.commands.drain.setup import list_maintenances, read_taints
 from dra_core.control.maintenance import RULE_FAILED, Maintenance, Phase
 from dra_core.model.devices import DeviceId
 from dra_core.wire import JSON

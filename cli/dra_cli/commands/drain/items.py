@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import astuple, replace
 
-from dra_cli.commands.derived_names import is_derived
-from dra_cli.inputs import added_devices
+from dra_cli.commands.drain import added_devices
+from dra_cli.commands.drain.derived_names import is_derived
 from dra_cli.inputs.named_devices import NamedDevices, has_address, is_card_of, stored_cards
 from dra_core.control.maintenance import Maintenance, Selector
 
@@ -31,7 +31,7 @@ def given_items(
     if requested_name:
         repeated = [drain for drain in repeated if drain.name == requested_name]
     else:
-        repeated = [drain for drain in repeated if is_derived(drain, lookup)]
+        repeated = [drain for drain in repeated if is_derived(drain)]
     candidates = [set(added_devices.given(drain)) for drain in repeated]
     if candidates and items not in candidates:
         items = candidates[0]

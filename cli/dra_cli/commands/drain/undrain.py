@@ -18,9 +18,11 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from dra_cli import terminal
-from dra_cli.commands.derived_names import is_derived
-from dra_cli.commands.drain_names import is_part_of, may_be_part_of
-from dra_cli.commands.drain_setup import (
+from dra_cli.commands.drain import added_devices
+from dra_cli.commands.drain.derived_names import is_derived
+from dra_cli.commands.drain.maintenance_holdings import Holdings
+from dra_cli.commands.drain.names import is_part_of, may_be_part_of
+from dra_cli.commands.drain.setup import (
     api_errors,
     connect_and_tell,
     device_options,
@@ -29,10 +31,9 @@ from dra_cli.commands.drain_setup import (
     read_devices,
     refuse_empty_flags,
 )
-from dra_cli.commands.undrain_progress import wait_untainted
-from dra_cli.commands.undrain_writes import delete, remove_items
-from dra_cli.inputs import added_devices, completions
-from dra_cli.inputs.maintenance_holdings import Holdings
+from dra_cli.commands.drain.undrain_progress import wait_untainted
+from dra_cli.commands.drain.undrain_writes import delete, remove_items
+from dra_cli.inputs import completions
 from dra_core.control.maintenance import Maintenance, Selector
 from dra_core.errors import InvalidValue, listed
 from dra_core.model.devices import DeviceId
@@ -203,7 +204,7 @@ def _return_to_service(
     for maintenance in _changeable(selectors, named, holdings):
         staying, _ = added_devices.without(maintenance, selectors)
         if staying:
-            is_unnamed = is_derived(maintenance, holdings.devices)
+            is_unnamed = is_derived(maintenance)
             remove_items(client, maintenance, selectors, is_unnamed=is_unnamed, dry_run=dry_run)
         else:
             _end(client, maintenance.name, holdings, dry_run=dry_run)
@@ -233,7 +234,7 @@ def _changeable(
     }
     allowed = {}
     for name, maintenance in concerned.items():
-        is_meant = name in named if named else is_derived(maintenance, holdings.devices)
+        is_meant = name in named if named else is_derived(maintenance)
         if not is_meant or maintenance.policy:
             continue
         staying, _ = added_devices.without(maintenance, selectors)
@@ -374,7 +375,7 @@ def _advice_for_items(
         return f"{text}; {owner} manages its spec.devices, so remove {items_json} there"
     commands = list(map(_command_for, items))
     if all(commands):
-        if not is_derived(holder, holdings.devices):
+        if not is_derived(holder):
             commands = [f"{command} --name {holder.name}" for command in commands]
         return f"{text}; to return them, run: {'; '.join(commands)}"
     return (

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING, Final
 
 from dra_cli import terminal
-from dra_cli.inputs import added_devices
+from dra_cli.commands.drain import added_devices
 from dra_core.control.maintenance import (
     ADDED,
     DERIVED_NAME,

@@ -1,0 +1,1 @@
+"""``dra drain``, ``cordon`` and ``undrain``, and what ``dra repair`` shares with them."""
