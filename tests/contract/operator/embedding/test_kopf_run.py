@@ -336,12 +336,12 @@ def test_with_and_without(dra_sandbox, arguments):
     assert runner.exit_code == 0
     assert not runs_operator()
 
-def test_a_lost_lease_ends_the_runner_alone(dra_default_sandbox):
+def test_a_lost_lease_ends_the_runner_alone(dra_sandbox):
     with KopfRunner(["run", *{EMBEDDED}, "handlers.py"], reraise=False) as runner:
-        wait_handled(dra_default_sandbox)
+        wait_handled(dra_sandbox)
         taken = [dict(op="replace", path="/spec/holderIdentity", value="other")]
         client.CoordinationV1Api().patch_namespaced_lease("dragoman-operator", "default", taken)
-        dra_default_sandbox.wait("the operator ends", lambda: not runs_operator())
+        dra_sandbox.wait("the operator ends", lambda: not runs_operator())
     assert runner.exit_code == 1
     assert "the Lease is lost" in runner.output
 
