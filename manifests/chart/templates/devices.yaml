@@ -42,4 +42,30 @@ spec:
     - cel:
         expression: device.driver == '{{ $driver }}'
 {{- end }}
+{{- range $name, $class := .Values.driver.extraDeviceClasses }}
+{{- if and (eq $name $driver) $.Values.driver.deviceClass.create (ne $.Values.driver.profile "host") }}
+{{- fail (printf "driver.extraDeviceClasses has %s, which the chart already creates; rename it, or set driver.deviceClass.create=false" $name) }}
+{{- end }}
+---
+apiVersion: resource.k8s.io/v1
+kind: DeviceClass
+{{ include "dragoman.clusterMetadata" (list $ $name) }}
+spec:
+  {{- with $class.extendedResourceName }}
+  extendedResourceName: {{ . | quote }}
+  {{- end }}
+  selectors:
+    - cel:
+        expression: device.driver == '{{ $driver }}'
+    {{- range $class.selectors }}
+    - cel:
+        expression: {{ toJson . }}
+    {{- end }}
+  {{- with $class.parameters }}
+  config:
+    - opaque:
+        driver: {{ quote $driver }}
+        parameters: {{ toJson . }}
+  {{- end }}
+{{- end }}
 {{- end }}
