@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Final
 
+from dra_core.errors import InvalidObject
 from dra_core.model.devices import DeviceId
 from dra_core.model.nodes import NodeSelector
 from dra_core.model.objects import Condition, Metadata, empty_map
@@ -153,6 +154,11 @@ class Claim:
     unknown: Mapping[str, Any] = empty_map()
 
     @property
+    def uid(self) -> ClaimUID:
+        """The UID of the claim, which identifies it in ``unprepare``, too."""
+        return ClaimUID(self.metadata.uid)
+
+    @property
     def reference(self) -> ClaimReference:
         """The namespace, name and UID of the claim."""
         m = self.metadata
@@ -171,6 +177,21 @@ class Claim:
     def results_of(self, driver: DriverName) -> tuple[AllocationResult, ...]:
         """Returns the allocated devices of one driver, in the order of the allocation."""
         return tuple(r for r in self.results or () if r.driver == driver)
+
+    def device_class(self, result: AllocationResult) -> str:
+        """Returns the name of the DeviceClass that the result's request, or subrequest, names."""
+        request_name, _, subrequest_name = result.request.partition("/")
+        for request in self.spec.devices.requests:
+            if request.name != request_name:
+                continue
+            if request.exactly and not subrequest_name:
+                return request.exactly.device_class_name
+            for subrequest in request.first_available:
+                if subrequest.name == subrequest_name:
+                    return subrequest.device_class_name
+        raise InvalidObject(
+            f"claim {self.reference} has no request {result.request!r}; pass one of its own results"
+        )
 
 
 @dataclass(frozen=True, slots=True)

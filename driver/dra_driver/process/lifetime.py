@@ -15,7 +15,8 @@ from prometheus_client import generate_latest
 from dra_core import __version__
 from dra_core.errors import InvalidValue, ThreadLimitReached
 from dra_driver.interfaces import Context, PoolSource
-from dra_driver.process import config, constructor_watch
+from dra_driver.linux import uevents
+from dra_driver.process import config, constructor_watch, driver_methods
 from dra_driver.process.config import Profiles, Settings
 from dra_driver.process.metrics import Metrics
 from dra_service.process import threads, vendor_code
@@ -59,14 +60,20 @@ class Lifetime:
             context,
             start_thread=lambda name, work: self._vendor_threads.append(self.thread(name, work)),
             at_shutdown=self._at_shutdown.append,
+            rescan_on_uevents=self._rescan_on_uevents,
         )
         with constructor_watch.watching(self.control):
             driver = self.profile(self._context)
-        if not hasattr(driver, "pools"):
-            raise InvalidValue(f"profile {self._settings.profile!r} has no method pools(); add one")
-        methods = ("pools", "prepare", "unprepare", "health")
-        vendor_code.check_methods(f"profile {self._settings.profile!r}", driver, methods)
+        driver_methods.check_pool_source(self._settings.profile, driver)
         return driver
+
+    def _rescan_on_uevents(self, *subsystems: str) -> None:
+        try:
+            events = uevents.subscribe()
+        except OSError as error:  # the periodic rescan still finds each change
+            _log.error("failed to listen for uevents", error=str(error))
+            return
+        self.thread("uevents", lambda: uevents.watch(events, subsystems, self.refresh))
 
     def options(self) -> Mapping[str, str]:
         return self._options

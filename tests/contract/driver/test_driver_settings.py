@@ -432,6 +432,11 @@ def vendor_program(statement: str) -> tuple[str, ...]:
             "async def f(*_): pass\nMine.unprepare = f",
             "unprepare() of profile 'mine' is an async def",
         ),
+        (
+            "Mine.unprepare = lambda self, claim, devices: None",
+            "unprepare() of profile 'mine' cannot",
+        ),
+        ("Mine.health = lambda self, device: {}", "health() of profile 'mine' cannot be called"),
         ("Mine.OPTIONS = Mine.OPTIONS[0]", "must be a tuple; add a comma"),
         ("profiles['other'] = Mine", "--profile is missing"),
     ],
