@@ -5,7 +5,7 @@ import uuid
 
 import pytest
 
-from dra_core.errors import PreparationFailed
+from dra_core.errors import DraError, PreparationFailed
 from dra_testing.host.host_driver import Host
 from dra_testing.host.host_node import Node
 from dra_testing.host.host_tree import USB, HostTree
@@ -401,3 +401,76 @@ def test_they_stay_apart_when_the_set_changes_under_a_claim(tmp_path, before, af
     node.see()
 
     assert node.run("b", *node.taints()) == [after]
+
+
+DISK, PARTITION, OTHER_PARTITION = "/dev/nvme1n1", "/dev/nvme1n1p1", "/dev/nvme1n1p2"
+
+
+def loop_with(*paths, key="with"):
+    return {"nodes": ["/dev/loop0"], key: list(paths)}
+
+
+def sets_offered(node):
+    return sorted(device.attributes["set"] for device in node.pool.devices)
+
+
+COMPANION_DISKS = {
+    "the disk under with": (loop_with(DISK), {"nodes": [PARTITION]}, ["a"]),
+    "the disk under optional": (loop_with(DISK, key="optional"), {"nodes": [PARTITION]}, ["a"]),
+    "a partition under with": (loop_with(PARTITION), {"nodes": [DISK]}, ["b"]),
+    "a partition under optional": (loop_with(PARTITION, key="optional"), {"nodes": [DISK]}, ["b"]),
+    "another partition": (loop_with(OTHER_PARTITION), {"nodes": [PARTITION]}, ["a", "b"]),
+    "another disk": (loop_with("/dev/nvme0n1"), {"nodes": [PARTITION]}, ["a", "b"]),
+    "a shared device": (loop_with(DISK) | {"shares": 2}, {"nodes": [PARTITION]}, ["a", "b"]),
+    "both under with": (
+        loop_with(DISK, PARTITION),
+        {"nodes": ["/dev/loop1"], "with": [DISK, PARTITION]},
+        ["a", "b"],
+    ),
+}
+
+
+@pytest.mark.parametrize("case", COMPANION_DISKS)
+def test_a_companion_disk_and_its_partitions_exclude_each_other(tmp_path, case):
+    first, second, offered = COMPANION_DISKS[case]
+    assert sets_offered(node_with_disks(tmp_path, {"a": first, "b": second})) == offered
+
+
+def test_partitions_that_each_come_with_their_disk_are_one_device(tmp_path):
+    node = node_with_disks(tmp_path, {"s": {"nodes": [PARTITION, OTHER_PARTITION], "with": [DISK]}})
+    assert sets_offered(node) == ["s"]
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        pytest.param(loop_with(DISK), {"nodes": [PARTITION]}, id="it has a companion disk"),
+        pytest.param(loop_with(PARTITION), {"nodes": [DISK]}, id="it has a companion partition"),
+        pytest.param({"nodes": [PARTITION]}, loop_with(DISK), id="the disk becomes a companion"),
+        pytest.param({"nodes": [DISK]}, loop_with(PARTITION), id="a partition becomes a companion"),
+    ],
+)
+def test_a_companion_disk_stays_apart_when_the_sets_change_under_a_claim(tmp_path, before, after):
+    node = node_with_disks(tmp_path, {"a": before})
+    node.run("first", *node.taints())
+    node.configure({"b": after})
+    node.see()
+    assert sets_offered(node) == []
+
+    node.end("first")
+    node.see()
+
+    assert sets_offered(node) == ["b"]
+
+
+def test_no_device_gives_the_disk_of_a_partition_in_use_to_another_claim(tmp_path):
+    partition = {"a": {"nodes": [PARTITION]}}
+    node = node_with_disks(tmp_path, partition)
+    node.run("first", *node.taints())
+    node.configure(partition | {"b": {"nodes": ["/dev/loop0", "/dev/loop1"], "with": [DISK]}})
+    node.see()
+
+    # The framework counts the claim against the device that is offered in place of its own.
+    assert list(node.taints()) == ["b-loop0"]
+    with pytest.raises(DraError, match="is in use as"):
+        node.run("second", "b-loop0")
