@@ -82,6 +82,7 @@ class SliceController:
         driver = settings.driver_name
         self._thread = thread
         self._lock = lock
+        self._others = others
         self._on_failure = on_failure
         slice_client = SliceClient(api, driver, node)
         events = EventRecorder(sender.send, slice_client.owner)
@@ -137,8 +138,6 @@ class SliceController:
         self._publishing: threading.Thread | None = None
         #: Makes :class:`.Discovery` call ``pools()`` soon. Any thread may call this.
         self.refresh = self._discovery.refresh
-        #: Call it every few seconds, so that taints do not wait for a ``pools()`` that hangs.
-        self.update_taints = self._discovery.update_taints
         #: Tells the publisher that a kubelet has registered the driver. Any thread may call this.
         self.registered = self._publisher.registered
 
@@ -148,6 +147,15 @@ class SliceController:
         for scope, watch in self._watches.items():
             self._thread(f"slice-watch-{scope.value}", partial(watch.run, self._publisher.enqueue))
         self._thread("discovery", self._discovery.run)
+
+    def check(self) -> None:
+        """Pass on taints while ``pools()`` hangs, and time the wait for other drivers.
+
+        Call it every few seconds.
+        """
+        self._discovery.update_taints()
+        if self._others:
+            self._others.check()
 
     def limit_to_devices_in_use(self, until: str, is_limited: bool) -> None:
         """Start or stop publishing only the devices that claims use, in their present state.

@@ -18,6 +18,7 @@ import yaml
 from dra_sandbox.sandbox import Sandbox
 from dra_testing.host.host_driver import OnTree
 from dra_testing.host.host_kernel import Kernel
+from dra_testing.host.host_tree import HostTree
 from dra_testing.objects import builders
 from testcluster.api import Api
 from testcluster.polling import wait_for
@@ -182,7 +183,8 @@ def test_pods_leave_an_unplugged_device_and_it_returns_clean(machine: Machine) -
 
     line.unplug()
     machine.configure(**sets)
-    wait_for("the line is tainted", lambda: machine.devices() == {"line": ["NoExecute"]}, 30.0)
+    evicting = {"line": ["NoExecute", "NoSchedule"]}
+    wait_for("the line is tainted", lambda: machine.devices() == evicting, 30.0)
     machine.run("operator", "dra_operator", "--mode=evict", "--no-leader-election")
     wait_for("the pod is evicted", lambda: not machine.running(), 60.0)
     wait_for("the line is no longer published", lambda: machine.devices() == {}, 60.0)
@@ -284,4 +286,39 @@ def test_a_gpu_is_withheld_while_another_driver_has_it(machine: Machine) -> None
     claim["status"] = {"allocation": {"devices": {"results": [result]}}, "reservedFor": reserved}
     machine.api.ok("PUT", f"{CLAIMS}/theirs/status", claim)
     machine.api.ok("DELETE", f"{SLICES}/{theirs['metadata']['name']}")
+
+    def file_in_the_event() -> str:
+        events = str(machine.api.ok("GET", "/api/v1/events"))
+        advice = re.search(r"withheld until [-\d: ]+ UTC.*?skip the wait: delete (\S+)", events)
+        return advice[1] if advice else ""
+
+    file = Path(wait_for("the Event tells how to skip the wait", file_in_the_event))
+    offers(**{names[0]: ["NoSchedule"], names[2]: []})
+    file.unlink()
     offers(**{names[0]: [], names[2]: []})
+
+
+@pytest.mark.slow
+def test_a_gpu_stays_withheld_if_host_starts_first_after_a_reboot(dra_sandbox, tmp_path) -> None:
+    tree = HostTree(tmp_path / "machine")
+    tree.gpu(1, "1002", "amdgpu")
+    tree.virtual("fuse")
+    sets = tmp_path / "sets.yaml"
+    sets.write_text("sets: {render: {enabled: true}, fuse: {enabled: true}}")
+    gpu = builders.device("gpu-0", {"pciBusID": "0000:00:02.0"})
+    dra_sandbox.apply(builders.resource_slice(NODE, gpu, driver="gpu.example.com", name="vendor"))
+    options = {"sets": str(sets), "dev": str(tree.dev), "sysfs": str(tree.sys)}
+
+    def offered() -> list[str]:
+        specs = [item["spec"] for item in dra_sandbox.objects("ResourceSlice")]
+        own = [spec for spec in specs if spec["driver"] == OnTree.DRIVER_NAME]
+        return [device["name"] for spec in own for device in spec["devices"]]
+
+    dra_sandbox.run_driver(NODE, OnTree, options)
+    assert wait_for("the devices", offered) == ["fuse"]
+    dra_sandbox.stop_driver(NODE, kill=True)
+    Api(dra_sandbox.url).ok("DELETE", SLICES)  # as the kubelet does when it starts
+
+    dra_sandbox.reboot(NODE)
+
+    assert wait_for("the devices", offered) == ["fuse"]
