@@ -191,7 +191,8 @@ def test_no_container_starts_while_its_device_is_unplugged(
     wait_for("the claim is prepared", lambda: state("initContainerStatuses")["running"], 60.0)
     plug(present=False)
     try:
-        wait_for("the device is tainted", lambda: stick_taints(cluster) == ["NoExecute"], 30.0)
+        evicting = ["NoExecute", "NoSchedule"]
+        wait_for("the device is tainted", lambda: stick_taints(cluster) == evicting, 30.0)
         namespace.sh("late", "first", "touch /go")
         error = "/dev/a-device-of-the-claim-is-absent"
         wait_for("the runtime refuses", lambda: error in str(state("containerStatuses")), 60.0)

@@ -40,7 +40,8 @@ SETS = {
     "card": {"pci": [{"vendor": "1b36", "driver": "vfio-pci"}], "alias": "/dev/card", **SOON},
     "pair": {"pci": [{"vendor": "8086", "driver": "vfio-pci"}], "alias": "/dev/card"},
 }
-REMOVED, REUSED = ["removed:NoExecute"], ["number-reused:NoExecute"]
+REMOVED = ["removed:NoExecute", "removed:NoSchedule"]
+REUSED = ["number-reused:NoExecute", "number-reused:NoSchedule"]
 
 
 def until(what, condition):

@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
+from dra_core.model import taint_pairs
 from dra_core.model.devices import REMOVED_ATTRIBUTE, Device
 from dra_core.model.nodes import NodeSelector
 from dra_core.model.slices import CounterSet, Nodes, Pool, PublishedSlice
@@ -79,9 +80,13 @@ def retained_devices(
 
 
 def with_taint(device: Device, taint: DeviceTaint) -> Device:
-    """Returns the device with the taint added. At the limit, its weakest taint is dropped."""
-    others = [other for other in device.taints if other.key != taint.key]
-    return replace(device, taints=(*strongest(others, TAINTS_MAX - 1), taint))
+    """Returns the device with one of dragoman's own taints, which is paired if it evicts.
+
+    At the limit, the device's weakest taint is dropped.
+    """
+    others = strongest([t for t in device.taints if t.key != taint.key], TAINTS_MAX - 1)
+    added = taint_pairs.paired(taint, room=TAINTS_MAX - len(others))
+    return replace(device, taints=(*others, *added))
 
 
 def removed_taint(driver: DriverName, seconds: float, grace: float | None) -> DeviceTaint:

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
+from dra_core.model import taint_pairs
 from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.names import DriverName
 from dra_core.validation import device_parts, names
@@ -29,8 +30,14 @@ def repaired(taints: Sequence[DeviceTaint], driver: DriverName) -> tuple[DeviceT
 
 
 def strongest(taints: Sequence[DeviceTaint], count: int) -> tuple[DeviceTaint, ...]:
-    """Drops the taints with the weakest effects until at most ``count`` are left."""
-    order = sorted(range(len(taints)), key=lambda n: list(Effect).index(taints[n].known_effect))
+    """Drops taints until at most ``count`` are left: second halves of pairs, then the weakest."""
+
+    def strength(position: int) -> int:
+        if taint_pairs.is_second_half(taints[position], taints):
+            return -1
+        return list(Effect).index(taints[position].known_effect)
+
+    order = sorted(range(len(taints)), key=strength)
     return tuple(taints[n] for n in sorted(order[max(0, len(taints) - count) :]))
 
 

@@ -62,7 +62,8 @@ def test_it_is_not_ready_offers_nothing_new_and_recovers(dra_sandbox, start_driv
 
     fault = node.plugins / "gpu.example.com" / "gpu-faults" / "gpu-0"
     fault.mkdir(parents=True)
-    wait_for("the fault shows", lambda: effects() == {"gpu-0": ["NoExecute", "NoSchedule"]})
+    with_fault = {"gpu-0": ["NoExecute", "NoSchedule", "NoSchedule"]}
+    wait_for("the fault shows", lambda: effects() == with_fault)
     fault.rmdir()
     wait_for("the recovery shows", lambda: effects() == {"gpu-0": ["NoSchedule"]})
 

@@ -115,7 +115,7 @@ def test_a_mistake_is_reported_once_and_hides_no_fault(fields, taint, named, tmp
     driver, report = Mock(pools=lambda: [api.Pool("node", devices)], health=answer), Mock()
     with running(driver, tmp_path, report) as health:
         found = first_pool(health).devices[:2]
-    taints = [" ".join(f"{t.value}:{t.effect}" for t in device.taints) for device in found]
+    taints = [" ".join(f"{t.value}:{t.effect}" for t in device.taints[:1]) for device in found]
     assert taints == [taint, ":NoSchedule"]
     notes = [call.args[1] for call in report.call_args_list if call.args[0] == "InvalidHealth"]
     assert [named in note and "node/gpu-0" in note for note in notes] == [True] * bool(named)
@@ -211,3 +211,59 @@ def test_a_driver_can_report_only_its_broken_devices(later, stays, tmp_path):
         wait_for("a check has ended", lambda: health.refresh() or driver.health.call_count > 1)
 
         assert bool(first_pool(health).devices[0].taints) is stays
+
+
+def check_again(health, driver, answer):
+    """Returns once the monitor has applied a check with this answer."""
+    driver.health = Mock(return_value=answer)
+    wait_for("a check has ended", lambda: health.refresh() or driver.health.call_count > 1)
+
+
+@pytest.mark.parametrize(
+    ("other", "stays"),
+    [
+        pytest.param({"gpu-1": api.Health("Healthy")}, True, id="a healthy device"),
+        pytest.param({("node", "gpu-1"): api.Health("Healthy")}, True, id="one with its pool"),
+        pytest.param({"gpu-9": api.Health("Healthy")}, True, id="one that is not published"),
+        pytest.param({"gpu-1": api.Health("Unhealthy")}, False, id="a broken device"),
+        pytest.param({"gpu-1": api.Health("Unknown")}, False, id="an unknown device"),
+    ],
+)
+def test_a_device_that_drops_out_beside_healthy_ones_keeps_its_taint(other, stays, tmp_path):
+    pools = [api.Pool("node", [api.Device("gpu-0"), api.Device("gpu-1")])]
+    driver = Mock(pools=lambda: pools, health=lambda: {"gpu-0": api.Health("Unhealthy")} | other)
+    with running(driver, tmp_path, recovery=0) as health:
+        assert first_pool(health).devices[0].taints
+
+        check_again(health, driver, other)
+
+        assert bool(first_pool(health).devices[0].taints) is stays
+
+
+def harmless_taints(count):
+    return [api.DeviceTaint(f"example.com/note-{number}", "None") for number in range(count)]
+
+
+@pytest.mark.parametrize(
+    ("of_vendor", "added"),
+    [
+        pytest.param([], ["NoExecute", "NoSchedule"], id="no other taint"),
+        pytest.param(harmless_taints(14), ["NoExecute", "NoSchedule"], id="room for both"),
+        pytest.param(harmless_taints(15), ["NoExecute"], id="room for one"),
+        pytest.param(
+            [api.DeviceTaint("example.com/hot", "NoExecute")],
+            ["NoExecute", "NoSchedule"],
+            id="a vendor's NoExecute",
+        ),
+        pytest.param(
+            [api.DeviceTaint("gpu.example.com/unhealthy", "NoExecute")], [], id="the same key"
+        ),
+    ],
+)
+def test_a_fault_that_evicts_also_keeps_new_claims_away(of_vendor, added, tmp_path):
+    pools = [api.Pool("node", [api.Device("gpu-0", taints=tuple(of_vendor))])]
+    fault = api.Health("Unhealthy", "", "NoExecute", "xid-79")
+    with running(Mock(pools=lambda: pools, health=lambda: {"gpu-0": fault}), tmp_path) as health:
+        taints = first_pool(health).devices[0].taints
+    own = [api.DeviceTaint("gpu.example.com/unhealthy", effect, "xid-79") for effect in added]
+    assert list(taints) == [*of_vendor, *own]

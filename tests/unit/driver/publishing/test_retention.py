@@ -81,7 +81,7 @@ def test_pods_of_a_removed_device_are_evicted_after_the_time_of_the_pool(
     assert effects() == ["NoSchedule"]
     harness.now += 60.0
     harness.step()
-    assert effects() == ["NoExecute"]
+    assert effects() == ["NoExecute", "NoSchedule"]
     harness.publish(pool("a", "x", "y"))
     assert effects() == []
 
@@ -661,3 +661,31 @@ def test_an_unregistered_driver_whose_discovery_fails_taints_a_device_only_once(
         harness.step()
     (found,) = harness.api.devices("a")
     assert [taint["key"] for taint in found["taints"]] == ["dragoman.internal/unregistered"]
+
+
+UNHEALTHY_PAIR = tuple(DeviceTaint(f"{DRIVER}/unhealthy", e) for e in ("NoExecute", "NoSchedule"))
+
+
+@pytest.mark.parametrize(
+    ("vendor_count", "own", "expected"),
+    [
+        pytest.param(14, (), ["removed:NoExecute", "removed:NoSchedule"], id="room for the pair"),
+        pytest.param(15, (), ["removed:NoExecute"], id="room for one taint"),
+        pytest.param(
+            14,
+            UNHEALTHY_PAIR,
+            ["unhealthy:NoExecute", "removed:NoExecute"],
+            id="another pair makes room",
+        ),
+    ],
+)
+def test_the_second_half_of_a_pair_displaces_no_taint(harness, vendor_count, own, expected):
+    of_vendor = [DeviceTaint(f"a/n{number}", "None") for number in range(vendor_count)]
+    harness.publish(pool("a", device("x", taints=(*of_vendor, *own))))
+    harness.allocated = {identity("a", "x")}
+
+    harness.publish(replace(pool("a"), evict_after=lambda _: 0.0))
+
+    published = wire.device_from_json(harness.api.devices("a")[0]).taints
+    names = [str(taint).removeprefix(f"{DRIVER}/") for taint in published]
+    assert names == [*map(str, of_vendor), *expected]

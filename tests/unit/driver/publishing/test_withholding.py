@@ -46,7 +46,12 @@ def test_the_grace_of_a_removed_device_begins_at_its_removal(harness):
     assert taints(harness) == {"used": {f"{DRIVER}/removed": "NoSchedule", **WITHHELD}}
     harness.now += 60
     harness.step()
-    assert taints(harness) == {"used": {f"{DRIVER}/removed": "NoExecute", **WITHHELD}}
+    (used,) = harness.api.devices("a")
+    assert [(taint["key"], taint["effect"]) for taint in used["taints"]] == [
+        (f"{DRIVER}/removed", "NoExecute"),
+        (f"{DRIVER}/removed", "NoSchedule"),
+        *WITHHELD.items(),
+    ]
 
 
 @pytest.mark.parametrize(
