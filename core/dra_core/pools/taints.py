@@ -9,6 +9,7 @@ from datetime import datetime
 from itertools import product
 from typing import Final
 
+from dra_core.model import taint_pairs
 from dra_core.model.devices import DeviceId
 from dra_core.model.reduced import SliceTaints
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, DeviceToleration, Effect, RuleSpec
@@ -206,6 +207,17 @@ def unsupported_fields(spec: RuleSpec) -> list[str]:
     """
     selector = () if spec.selector is None else spec.selector.unknown
     return sorted([*spec.unknown, *(f"deviceSelector.{name}" for name in selector)])
+
+
+def one_for_each_pair(taints: Sequence[EffectiveTaint]) -> list[EffectiveTaint]:
+    """Returns a device's taints without the second halves of the pairs in its slice."""
+    in_slice = [item.taint for item in taints if item.source.kind == "ResourceSlice"]
+    return [
+        item
+        for item in taints
+        if item.source.kind != "ResourceSlice"
+        or not taint_pairs.is_second_half(item.taint, in_slice)
+    ]
 
 
 def is_no_execute(taint: EffectiveTaint) -> bool:

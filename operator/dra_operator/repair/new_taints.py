@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from dra_core import times
 from dra_core.model.devices import DeviceId
 from dra_core.model.reduced import SliceTaints
+from dra_core.model.taint_pairs import without_second_halves
 from dra_core.model.taints import DeviceTaint
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.pools import StoredPool
@@ -52,8 +53,9 @@ def sightings_in(change: Change, cache: ClusterCache, now: datetime) -> Iterator
     # The partitions of a card get their taint together.
     sightings: dict[tuple[str, datetime | None], Sighting] = {}
     for name, taints in changed_slice.taints.items():
-        for taint in taints:
-            if taint not in old_taints.get(name, ()):
+        known = without_second_halves(old_taints.get(name, ()))
+        for taint in without_second_halves(taints):
+            if taint not in known:
                 key = str(taint), taint.time_added
                 devices = sightings[key].devices if key in sightings else frozenset()
                 sightings[key] = Sighting(pool, taint, devices | {DeviceId(*pool.id, name)}, now)
