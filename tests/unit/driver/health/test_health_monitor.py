@@ -1,5 +1,6 @@
 """What the pools of a driver with health checks offer, and what its log says."""
 
+import asyncio
 import contextlib
 import enum
 import threading
@@ -8,6 +9,7 @@ from unittest.mock import Mock
 import pytest
 from structlog.testing import capture_logs
 
+from dra_core.model.devices import DeviceId
 from dra_core.model.taints import Effect
 from dra_driver import api
 from dra_driver.health import monitor
@@ -25,7 +27,7 @@ def first_pool(health):
 
 
 @contextlib.contextmanager
-def running(driver, folder, report=None, metrics=None, recovery=60):
+def running(driver, folder, report=None, metrics=None, recovery=60, **more):
     health = monitor.HealthMonitor(
         "gpu.example.com",
         driver,
@@ -35,6 +37,7 @@ def running(driver, folder, report=None, metrics=None, recovery=60):
         pools_changed=Mock(),
         report=report or Mock(),
         metrics=metrics or Metrics(),
+        **more,
     )
     thread = threading.Thread(target=health.run, daemon=True)
     thread.start()
@@ -267,3 +270,78 @@ def test_a_fault_that_evicts_also_keeps_new_claims_away(of_vendor, added, tmp_pa
         taints = first_pool(health).devices[0].taints
     own = [api.DeviceTaint("gpu.example.com/unhealthy", effect, "xid-79") for effect in added]
     assert list(taints) == [*of_vendor, *own]
+
+
+def awaiting(*names):
+    return Mock(return_value=frozenset(DeviceId("gpu.example.com", "node", name) for name in names))
+
+
+def tainted_names(health, pool=POOLS[0]):
+    return [device.name for device in health.with_taints(pool).devices if device.taints]
+
+
+def told_to_kubelet(health):
+    async def first():
+        async with contextlib.aclosing(health.watch()) as reports:
+            return await anext(reports)
+
+    return {name: report.state for (_, name), report in asyncio.run(first()).items()}
+
+
+def test_after_a_reboot_a_fault_counts_once_the_claim_is_prepared(tmp_path):
+    pools = [api.Pool("node", [api.Device("claimed"), api.Device("free")])]
+    driver = Mock(pools=lambda: pools, health=lambda: {"claimed": BAD, "free": BAD})
+    devices = awaiting("claimed")
+    with running(driver, tmp_path, report := Mock(), awaiting_prepare=devices) as health:
+        health.pools()
+        assert tainted_names(health, *pools) == ["free"]
+        assert told_to_kubelet(health) == {"claimed": "Unknown", "free": "Unhealthy"}
+        assert "claimed" not in str(report.call_args_list)
+
+        devices.return_value = frozenset()
+
+        wait_for("the taint", lambda: len(tainted_names(health, *pools)) == 2, timeout=10)
+
+
+def test_a_report_from_before_the_prepare_does_not_count_after_it(tmp_path):
+    devices = awaiting("gpu-0")
+
+    def prepare_ends_during_the_check():
+        state = BAD if devices.return_value else api.Health("Healthy")
+        devices.return_value = frozenset()
+        return {"gpu-0": state}
+
+    driver = Mock(pools=lambda: POOLS, health=prepare_ends_during_the_check)
+    with running(driver, tmp_path, report := Mock(), awaiting_prepare=devices) as health:
+        health.pools()
+        wait_for("the next check", lambda: told_to_kubelet(health) == {"gpu-0": "Healthy"}, 10)
+        assert tainted_names(health) == []
+    assert not report.called
+
+
+def test_a_taint_from_before_the_reboot_stays_while_the_claim_waits(tmp_path):
+    answer = {"gpu-0": api.Health("Unhealthy")}
+    driver = Mock(pools=lambda: POOLS, health=lambda: answer)
+    with running(driver, tmp_path) as health:
+        health.pools()
+    with running(driver, tmp_path, recovery=0, awaiting_prepare=awaiting("gpu-0")) as health:
+        health.pools()
+        check_again(health, driver, answer)
+        assert tainted_names(health) == ["gpu-0"]
+
+
+@pytest.mark.parametrize(
+    ("is_shared", "tainted"),
+    [
+        pytest.param(None, [], id="another name of an exclusive device"),
+        pytest.param(True, ["gpu-0"], id="a copy of a shared device"),
+    ],
+)
+def test_a_claim_can_await_a_device_under_the_name_of_a_fallback(is_shared, tainted, tmp_path):
+    gpu = api.Device("gpu-0", {"modes": ("a", "b")}, allow_multiple_allocations=is_shared)
+    fallbacks = {"DRAListTypeAttributes": lambda _: [api.Device("other")]}
+    pools = [api.Pool("node", [gpu], fallbacks=fallbacks)]
+    driver = Mock(pools=lambda: pools, health=lambda: {"gpu-0": BAD})
+    with running(driver, tmp_path, awaiting_prepare=awaiting("other")) as health:
+        health.pools()
+        assert tainted_names(health, *pools) == tainted
