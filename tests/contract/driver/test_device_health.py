@@ -183,3 +183,23 @@ def test_taints_follow_the_health_while_discovery_fails_or_hangs(node, mood):
     (node.faults / "gpu-0").unlink()
     wait_for("it is lifted", lambda: node.taints() == {"gpu-0": [], "gpu-1": []})
     assert ("discovery failed" in node.sandbox.log("driver")) == (mood == "no scan")
+
+
+@pytest.mark.slow
+def test_a_claim_with_a_grace_period_does_not_get_the_broken_device(dra_sandbox):
+    faults = dra_sandbox.node(NODE).plugins / "gpu.example.com" / "gpu-faults"
+    faults.mkdir(parents=True)
+    (faults / "gpu-0").touch()
+    dra_sandbox.run_driver(NODE, "gpu", {"count": "2", "fault-effect": "NoExecute"})
+    dra_sandbox.wait("the taint", lambda: "NoExecute" in str(dra_sandbox.objects("ResourceSlice")))
+    grace = {"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300}
+
+    dra_sandbox.apply(
+        builders.device_class("gpu.example.com", "gpu.example.com"),
+        builders.claim("one", builders.request("gpu", tolerations=[grace])),
+        pods.sleeping_pod("user", {"gpu": {"resourceClaimName": "one"}}, {"main": ["gpu"]}),
+    )
+
+    dra_sandbox.wait_for_pod("user")
+    allocation = dra_sandbox.get("ResourceClaim", "one")["status"]["allocation"]
+    assert [result["device"] for result in allocation["devices"]["results"]] == ["gpu-1"]

@@ -41,7 +41,7 @@ class OtherDrivers:
             if twins:
                 withheld_by_set[device.device_set.name][device.name] = twins
         device_sets = {device.device_set.name: device.device_set for device in yielding}
-        problems = {}
+        problems: dict[str, str] = {}
         for set_name, withheld in withheld_by_set.items():
             problems |= self._problems(device_sets[set_name], withheld)
         return {name for withheld in withheld_by_set.values() for name in withheld}, problems
