@@ -32,6 +32,10 @@ class NotApplicable(DraError):
     """The message says what the driver or its devices lack for the check."""
 
 
+class DoesNotFit(NotApplicable):
+    """The allocator finds no devices for a claim."""
+
+
 @dataclass(frozen=True, slots=True)
 class Result:
     check: str

@@ -56,13 +56,8 @@ def _loss(trial: Trial, claim: Claim) -> str:
     if missing := sorted(name.device for name in before.keys() - now.keys()):
         return f"the driver no longer publishes {listed(missing)}"
     for name in before.keys() & claim.devices:
-        known = {taint.key for taint in before[name].taints}
-        for taint in now[name].taints:
-            if taint.key not in known and taint.effect != "None":
-                return f"{name.device} keeps the taint {taint.key}"
-        for key, capacity in before[name].capacity.items():
-            if key not in now[name].capacity or now[name].capacity[key].value < capacity.value:
-                return f"{name.device} has less {key} than the {capacity.value} of before"
+        if loss := slices.loss(before[name], now[name]):
+            return loss
     return ""
 
 

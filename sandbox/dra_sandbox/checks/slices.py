@@ -38,6 +38,20 @@ def devices(cluster: Cluster, driver: str) -> dict[DeviceId, Device]:
     }
 
 
+def loss(before: Device, now: Device | None) -> str:
+    """Returns what the scheduler could allocate of a device before, but now cannot."""
+    if now is None:
+        return f"the driver no longer publishes {before.name}"
+    known = {taint.key for taint in before.taints}
+    for taint in now.taints:
+        if taint.key not in known and taint.effect != "None":
+            return f"{before.name} keeps the taint {taint.key}"
+    for key, capacity in before.capacity.items():
+        if key not in now.capacity or now.capacity[key].value < capacity.value:
+            return f"{before.name} has less {key} than the {capacity.value} of before"
+    return ""
+
+
 def problems(cluster: Cluster) -> list[str]:
     """Returns why devices are missing: the driver's Events, and refused or trimmed writes."""
     found = warnings(cluster, *_NOT_PUBLISHED)
