@@ -15,6 +15,7 @@ from dra_sandbox.sources import Source, objects_of
 from dra_sandbox.timeouts import IdleTimeout
 
 if TYPE_CHECKING:
+    from dra_sandbox.prepare_crashes import PrepareCrashes
     from dra_service.kube.client import ApiClient
 
 T = TypeVar("T")
@@ -131,18 +132,44 @@ class Cluster:
     def _pids(self) -> list[int]:
         return []
 
-    def wait_for_pod(self, name: str, namespace: str = "default", timeout: float = 60) -> JSON:
-        """Wait until a pod is ready, and return it. If it fails, the error has the pod's Events."""
+    def _watch_prepare(self) -> PrepareCrashes | None:
+        return None
+
+    def wait_for_pod(
+        self, name: str, namespace: str = "default", timeout: float = 60, *, fail_fast: bool = True
+    ) -> JSON:
+        """Wait until a pod is ready, and return it. If it fails, the error has the pod's Events.
+
+        In a sandbox, the wait fails with the driver's traceback as soon as ``prepare`` has raised
+        the same exception for a claim of the pod five times in a row, unless that is a DraError.
+        Set ``fail_fast=False`` to wait until the timeout instead.
+        """
+        crashes = self._watch_prepare() if fail_fast else None
 
         def ready() -> JSON | None:
             pod = self.get("Pod", name, namespace)
-            return pod if has_condition(pod, "Ready") or phase_of(pod) == "Succeeded" else None
+            if has_condition(pod, "Ready") or phase_of(pod) == "Succeeded":
+                return pod
+            if crashes and (crash := crashes.describe(lambda: self._claim_uids(pod))):
+                raise SandboxFailed(f"pod {namespace}/{name} cannot start, because {crash}")
+            return None
 
         failure = f"pod {namespace}/{name} was not ready after {timeout:g} s"
         try:
             return self._wait(f"pod {namespace}/{name} is ready", ready, timeout, failure)
         except SandboxFailed as error:
             raise SandboxFailed("\n".join([str(error), *self.events(name, namespace)])) from None
+
+    def _claim_uids(self, pod: JSON) -> set[str]:
+        status = pod.get("status") or {}
+        entries = [
+            *pod["spec"].get("resourceClaims", ()),
+            *status.get("resourceClaimStatuses", ()),
+            status.get("extendedResourceClaimStatus", {}),
+        ]
+        names = {entry.get("resourceClaimName") for entry in entries}
+        claims = self.objects("ResourceClaim", pod["metadata"]["namespace"])
+        return {claim["metadata"]["uid"] for claim in claims if claim["metadata"]["name"] in names}
 
     def claim_of(self, pod: str, claim: str = "", namespace: str = "default") -> JSON:
         """Returns a ResourceClaim of a scheduled pod.

@@ -13,7 +13,7 @@ _LINES: Final = 40
 _EXCEPTIONS: Final = 5
 
 #: An exception and its causes, as the log has them: the outermost one first.
-_Chain = Sequence[Mapping[str, Any]]
+Chain = Sequence[Mapping[str, Any]]
 
 
 @dataclass(slots=True)
@@ -47,21 +47,25 @@ def readable(log: str) -> str:
         try:
             record = json.loads(line)
             chain = record.pop("exception")
-            place = _place(chain)
+            where = place(chain)
             last = _with_members(chain[0])
-            if place not in exceptions:
-                traceback = "\n".join(_traceback(chain))
-                exceptions[place] = _Raised(json.dumps(record), traceback, first=last)
+            if where not in exceptions:
+                exceptions[where] = _Raised(json.dumps(record), traceback(chain), first=last)
         except (AttributeError, LookupError, TypeError, ValueError):
             lines.append(line)  # it has no exception, or not in the form of dragoman's logs
             continue
-        exceptions[place].count += 1
-        exceptions[place].last = last
+        exceptions[where].count += 1
+        exceptions[where].last = last
     shown = [*lines[-_LINES:], *map(str, list(exceptions.values())[-_EXCEPTIONS:])]
     return "\n".join(shown)
 
 
-def _place(chain: _Chain) -> tuple[object, ...]:
+def traceback(chain: Chain) -> str:
+    """Returns an exception of the log as Python prints it."""
+    return "\n".join(_traceback(chain))
+
+
+def place(chain: Chain) -> tuple[object, ...]:
     """Returns a value that is equal for exceptions of the same types from the same lines."""
     return tuple(
         (exception["exc_type"], *_frames(exception), frozenset(_members(exception)))
@@ -69,15 +73,15 @@ def _place(chain: _Chain) -> tuple[object, ...]:
     )
 
 
-def _members(exception: Mapping[str, Any]) -> dict[object, _Chain]:
+def _members(exception: Mapping[str, Any]) -> dict[object, Chain]:
     """Returns the members of an ExceptionGroup, by place. Tasks that fail alike count once."""
-    members: dict[object, _Chain] = {}
+    members: dict[object, Chain] = {}
     for chain in exception.get("exceptions") or ():
-        members.setdefault(_place(chain), chain)
+        members.setdefault(place(chain), chain)
     return members
 
 
-def _traceback(chain: _Chain) -> Iterator[str]:
+def _traceback(chain: Chain) -> Iterator[str]:
     """Yields the lines for an exception, its causes, and the members of a group."""
     for position, exception in reversed(list(enumerate(chain))):
         yield "Traceback (most recent call last):"
