@@ -152,7 +152,7 @@ def explain(
                 if not results:
                     results = [_explain_waiting_pods(pods, scope, snapshot)]
             if partial_view.applies(snapshot):
-                results = list(map(partial_view.without_promises, results))
+                results = list(partial_view.without_promises(results))
             if files:
                 results = list(map(_with_places, results))
             named_pods = [workloads.template_of(i) for i in objects if i["kind"] in _WITH_TEMPLATE]

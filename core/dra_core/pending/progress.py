@@ -74,7 +74,9 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -
     if is_deleting(pod):
         return _explain_deleted(name, pod, cluster)
     if has_ended(pod):
-        text = f"{name} has ended ({phase}){_why_ended(pod)}; its devices are free for other pods"
+        text = f"{name} has ended ({phase}){_why_ended(pod)}"
+        if not partial_view.applies(cluster):
+            text += "; its devices are free for other pods"
         return Finding(Code.POD_FINISHED, text, {"phase": phase})
     admitted = admission.admit(pod, cluster)
     planned = planned or bool(spec.get("schedulingGates"))

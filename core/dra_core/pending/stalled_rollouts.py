@@ -37,7 +37,8 @@ def explain_hang(rollout: Rollout, stuck: Progress, *, is_planned: bool) -> Find
         )
     summary = f"its update {'would hang' if is_planned else 'hangs'}: {why}"
     if at_best < rollout.wanted:
-        summary += f"; there is room for only {counted(at_best, 'new pod')}"
+        bound = "only" if rollout.cluster.has_all_claims else "at most"
+        summary += f"; there is room for {bound} {counted(at_best, 'new pod')}"
     text = (
         f"with {rollout.strategy}, it stops at {updated} of {counted(rollout.wanted, 'new pod')} "
         f"and keeps {'pods' if names[1:] else 'pod'} {listed(names)}"

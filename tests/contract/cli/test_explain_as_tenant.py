@@ -6,9 +6,7 @@ import re
 
 import pytest
 
-from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import HEADER
-from dra_core.pending import partial_view
 from dra_testing.api.fault_proxy import FaultProxy
 from dra_testing.e2e import advice
 from dra_testing.objects import builders
@@ -193,20 +191,6 @@ def test_the_scheduler_is_quoted_once():
     pod["status"] = {"conditions": [{"type": "PodScheduled", "status": "False", "message": "full"}]}
     devices = builders.resource_slice("n1", builders.device("gpu-0"))
     assert explain_part(devices, pod).count("the scheduler says: full") == 1
-
-
-@pytest.mark.parametrize(
-    ("code", "text", "shown"),
-    [
-        (Code.CAPACITY_LEFT, "7Gi of 8Gi left, requested", "at most 7Gi of 8Gi left, requested"),
-        (Code.COUNTERS_LEFT, "memory, 5Gi left; used by", "memory, at most 5Gi left; used by"),
-        (Code.ROLLOUT_HANGS, "room for only 2 new pods", "room for at most 2 new pods"),
-        (Code.SCHEDULER, "says: no free devices", "says: no free devices"),
-    ],
-    ids=["capacity", "counter", "update", "quotation"],
-)
-def test_what_is_left_is_an_upper_bound(code, text, shown):
-    assert partial_view.without_promises(Finding(code, text)).text == shown
 
 
 def test_an_administrator_sees_the_holder(lab):

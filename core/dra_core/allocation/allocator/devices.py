@@ -50,6 +50,9 @@ class Devices:
     ) -> None:
         self.gates_off = gates_off
         self.minor = minor
+        #: False if only one namespace's claims are known. Devices that other namespaces use then
+        #: look unused, so a message gives what is left as an upper bound, and calls nothing free.
+        self.has_all_claims = True
         #: Describes who holds a claim, such as "pod team/train-7", for :meth:`users`.
         self.describe_user: Callable[[str], str] = str
         #: Returns why a claim keeps its devices although no pod uses them, or "".
@@ -81,6 +84,15 @@ class Devices:
     @property
     def features(self) -> gates.Features:
         return gates.features(self.gates_off, self.minor)
+
+    @property
+    def free_word(self) -> str:
+        """Returns how a message calls a device or an amount that no known claim uses."""
+        return "free" if self.has_all_claims else "left"
+
+    def amount_left(self, amount: object) -> str:
+        """Words an amount that the known claims leave: "5Gi", or "at most 5Gi"."""
+        return str(amount) if self.has_all_claims else f"at most {amount}"
 
     def slice_changed(self, kind: str, item: JSON) -> None:
         """Applies a watch event (``kind`` is ADDED, MODIFIED or DELETED) of a ResourceSlice.

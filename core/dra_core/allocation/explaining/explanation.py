@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from dra_core.allocation.allocator.devices import PublishedDevice
+from dra_core.allocation.allocator.devices import Devices, PublishedDevice
 from dra_core.allocation.allocator.requests import Option, options
 from dra_core.allocation.allocator.search import TIMED_OUT
 from dra_core.allocation.explaining import host_sets, pod_changes, scheduler_timeout, shortages
@@ -165,7 +165,8 @@ def explain_request(claim: Claim, request: DeviceRequest, trials: Trials) -> Fin
     if len(parts) == 1:
         return parts[0]
     fits = any(part.code is Code.FITS for part in parts)
-    text = f"{name}: {'one' if fits else 'none'} of {len(parts)} alternatives fits"
+    verb = "matches" if fits and not context.devices.has_all_claims else "fits"
+    text = f"{name}: {'one' if fits else 'none'} of {len(parts)} alternatives {verb}"
     code = Code.FITS if fits else Code.NO_DEVICE_FITS
     if fits:
         alone = with_devices(claim, DeviceClaim((request,)))
@@ -250,7 +251,7 @@ def _explain_option(option: Option, trials: Trials) -> Finding:
         text = f"{title}: {summary if context.pinned else _no_devices(option, trials)}"
         return Finding(Code.NO_DEVICES, text, facts, unpublished, summary)
     trial = RequestTrials(option.claim, option.name, option.request, trials)
-    text = f"{title}: {_how_many_fit(len(fitting), total)}"
+    text = f"{title}: {_how_many_fit(len(fitting), total, context.devices)}"
     # In these cases, nodes without a fitting device can change the result, so they are tried too.
     if option.needs_all or any(
         g.codes & {Code.SELECTOR_ERROR, Code.POOL_GENERATION} for g in groups
@@ -310,7 +311,11 @@ def _request_title(option: Option) -> str:
     return f"request {option.name} of claim {option.claim.metadata.name} ({devices})"
 
 
-def _how_many_fit(count: int, total: int) -> str:
+def _how_many_fit(count: int, total: int, devices: Devices) -> str:
+    if count and not devices.has_all_claims:
+        if total == 1:
+            return "the only device matches"
+        return f"at most {count} of {total} devices can be allocated"
     if total == 1:
         return "the only device fits" if count else "the only device does not fit"
     return f"{count or 'none'} of {total} devices {'fit' if count > 1 else 'fits'}"
@@ -414,39 +419,43 @@ def _too_few(
     """
     best = trial.most_on_one_node(fitting)
     wanted = option.request.device_count
+    devices = trial.context.devices
+    how_many = _how_many_fit(len(fitting), total, devices)
     if option.needs_all:
-        code = Code.NOT_ALL
-        text = f"all devices are requested, but only {len(fitting)} of {total} fit"
-        if result.failure:
-            code = Code.ALLOCATOR_ERROR
-            text = _aborted(result, option.claim, option.name)
-        elif len(fitting) == total:
-            text = result.error or "they fit one by one, but not together"
-        return Finding(code, text, details=trial.fewer_devices(min(best, DEVICES_MAX)))
-    finding = Finding(
-        Code.TOO_FEW, f"{_how_many_fit(len(fitting), total)}, at most {best} on one node"
-    )
+        not_all = _not_all(option, len(fitting), total, result, devices)
+        return replace(not_all, details=trial.fewer_devices(min(best, DEVICES_MAX)))
+    finding = Finding(Code.TOO_FEW, f"{how_many}, at most {best} on one node")
     if wanted > DEVICES_MAX:
         finding = replace(finding, text=f"a claim can have at most {DEVICES_MAX} devices")
     elif best < wanted <= len(fitting):
-        text = f"{finding.text}: {len(fitting)} are free, but no node has {wanted}"
+        count = devices.amount_left(len(fitting))
+        text = f"{finding.text}: {count} are {devices.free_word}, but no node has {wanted}"
         finding = replace(finding, text=text)
     elif not result.complete:
-        text = (
-            f"{_how_many_fit(len(fitting), total)} alone; the search for {wanted} together "
-            "reached its limit"
-        )
+        text = f"{how_many} alone; the search for {wanted} together reached its limit"
         finding = Finding(
             Code.NOT_SEARCHED, f'{text}; kube-scheduler is likely to report "{TIMED_OUT}"'
         )
     elif result.error:
         finding = Finding(Code.ALLOCATOR_ERROR, result.error)
     elif wanted <= best:
-        finding = replace(
-            finding, text=f"{_how_many_fit(len(fitting), total)} alone, but not {wanted} together"
-        )
+        finding = replace(finding, text=f"{how_many} alone, but not {wanted} together")
     if best < wanted <= DEVICES_MAX and finding.code is Code.TOO_FEW:
         summary = f"request {option.name} needs {wanted} devices on one node, and no node has"
         finding = replace(finding, summary=f"{summary} more than {best} available")
     most = min(best, wanted - 1, DEVICES_MAX)
     return replace(finding, details=trial.fewer_devices(most) if most else ())
+
+
+def _not_all(option: Option, count: int, total: int, result: Result, devices: Devices) -> Finding:
+    """Explains a request for all of ``total`` devices, of which ``count`` fit."""
+    if result.failure:
+        return Finding(Code.ALLOCATOR_ERROR, _aborted(result, option.claim, option.name))
+    some_fit = f"only {count} of {total} fit"
+    not_together = "they fit one by one, but not together"
+    if not devices.has_all_claims:
+        some_fit = _how_many_fit(count, total, devices)
+        not_together = "they cannot be allocated together"
+    if count == total:
+        return Finding(Code.NOT_ALL, result.error or not_together)
+    return Finding(Code.NOT_ALL, f"all devices are requested, but {some_fit}")

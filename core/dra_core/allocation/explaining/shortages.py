@@ -142,7 +142,7 @@ def _none_free(option: Option, groups: Sequence[Group], context: SchedulingConte
             uses.append(f"{reason.value or 'another claim'} has {what} {device.id.device}")
     are_whole = all(_is_whole(group.devices[0], context) for group in groups)
     noun = "whole device" if are_whole else "device"
-    return f"no {noun} is free for request {option.name}: {listed(uses)}"
+    return f"no {noun} is {context.devices.free_word} for request {option.name}: {listed(uses)}"
 
 
 def _is_whole(device: PublishedDevice, context: SchedulingContext) -> bool:
