@@ -146,6 +146,7 @@ def explain(
             pods = _waiting_pods(objects, scope, labels, snapshot)
             if client:
                 cluster.read_about(client, snapshot, [*pods, *objects], terminal.notice)
+                cluster.read_deadlines(client, snapshot, objects)
                 snapshots.read_for_new_pods(client, snapshot, map(namespace_of, [*pods, *objects]))
             with terminal.progress("explaining"):
                 results = [_explain(item, snapshot) for item in objects]

@@ -19,11 +19,18 @@ from dra_core.workloads.replicas import Placed
 _LISTED: Final = 20
 
 
-def lines(outcomes: Sequence[Outcome]) -> Iterator[str]:
-    """Yields each workload's verdict and cause, then what could change them, then the details."""
+def lines(outcomes: Sequence[Outcome], doubt: Finding | None = None) -> Iterator[str]:
+    """Yields each workload's verdict and cause, then what could change them, then the details.
+
+    ``doubt`` applies to every verdict, and is part of its line.
+    """
+    end = f"; {doubt.text}" if doubt else ""
+    if not outcomes:
+        yield f"no pod would lose a device{end}"
     for outcome in outcomes:
         cause = _cause(outcome) or _why_no_replicas(outcome)
-        yield " ".join(f"{workloads.title(outcome.workload)}{_verdict(outcome, cause)}".split())
+        verdict = f"{workloads.title(outcome.workload)}{_verdict(outcome, cause)}{end}"
+        yield " ".join(verdict.split())
         rollout = [outcome.rollout] if outcome.rollout and not outcome.hangs else []
         for finding in (*outcome.caveats, *rollout):
             yield from explanations.lines(finding, 1)
@@ -40,7 +47,7 @@ def lines(outcomes: Sequence[Outcome]) -> Iterator[str]:
 
 
 def _cause(outcome: Outcome) -> str:
-    return "" if outcome.fits else cause_of(outcome.reasons)
+    return "" if outcome.runs else cause_of(outcome.reasons)
 
 
 def _why_no_replicas(outcome: Outcome) -> str:
@@ -65,11 +72,18 @@ def _verdict(outcome: Outcome, cause: str) -> str:
         return why
     if outcome.workload["kind"] == "Pod":
         return f" {_pod_verdict(outcome)}{why}"
-    if outcome.depends_on_luck:
+    return _replicas_verdict(outcome, cause)
+
+
+def _replicas_verdict(outcome: Outcome, cause: str) -> str:
+    if outcome.depends_on_luck and outcome.runs:
         return (
             f" may not run; only with luck is there room for {counted(outcome.wanted, 'replica')}"
         )
-    text = f": {len(outcome.placed)} of {counted(outcome.wanted, 'replica')} would run"
+    if outcome.is_uncertain:
+        return " may not run; a replica may get a tainted device, and be evicted"
+    running = len(outcome.placed) - outcome.evicted
+    text = f": {running} of {counted(outcome.wanted, 'replica')} would run"
     if outcome.room is None:
         return f"{text}; {cause}" if cause else text
     total = outcome.wanted + outcome.room
@@ -79,8 +93,10 @@ def _verdict(outcome: Outcome, cause: str) -> str:
 
 def _pod_verdict(outcome: Outcome) -> str:
     text = "would not run"
-    if outcome.depends_on_luck:
+    if outcome.is_uncertain:
         text = f"may not run; with luck, it runs on {_node_and_devices(outcome.placed[0])}"
+    elif outcome.evicted:
+        text = f"would not stay on {outcome.placed[0].node}"
     elif outcome.placed:
         text = f"would run on {_node_and_devices(outcome.placed[0])}"
     if not outcome.displaced:
@@ -102,8 +118,12 @@ def _node_and_devices(placed: Placed) -> str:
 
 
 def to_json(
-    outcomes: Sequence[Outcome], refused: Sequence[Finding], notices: Sequence[str]
+    outcomes: Sequence[Outcome],
+    refused: Sequence[Finding],
+    notices: Sequence[str],
+    doubt: Finding | None = None,
 ) -> JSON:
+    doubts = [doubt] if doubt else []
     return {
         "workloads": [
             {
@@ -113,7 +133,8 @@ def to_json(
                 "displaced": outcome.displaced,
                 "replicas": outcome.wanted,
                 "fitting": len(outcome.placed),
-                "dependsOnLuck": outcome.depends_on_luck,
+                "evicted": outcome.evicted,
+                "dependsOnLuck": outcome.is_uncertain,
                 "unchanged": outcome.is_unchanged,
                 "kept": outcome.kept,
                 "room": outcome.room,
@@ -126,11 +147,12 @@ def to_json(
                 ],
                 "reasons": list(map(explanations.to_json, outcome.reasons)),
                 "cause": _cause(outcome) or None,
-                "caveats": list(map(explanations.to_json, outcome.caveats)),
+                "caveats": list(map(explanations.to_json, [*doubts, *outcome.caveats])),
                 "rollout": explanations.to_json(outcome.rollout) if outcome.rollout else None,
             }
             for outcome in outcomes
         ],
         "refused": list(map(explanations.to_json, refused)),
-        "notRead": list(notices),
+        "allClaims": doubt is None,
+        "notRead": [*notices, *(item.text for item in doubts)],
     }

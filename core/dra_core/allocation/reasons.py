@@ -244,6 +244,12 @@ class Code(enum.StrEnum):
     #: A drain evicts the pod at its deadline, unless the pod has finished by then.
     #: Fix: save the pod's work before that time, or ask an administrator to move the deadline.
     DRAIN_DEADLINE = "drain-deadline"
+    #: The pod has or would get a device whose NoExecute taint it tolerates only for a time.
+    #: Fix: give the device the same taint with the effect NoSchedule, which keeps new pods off it.
+    TOLERATION_ENDS = "toleration-ends"
+    #: The driver has failed to unprepare a claim, which keeps its devices meanwhile.
+    #: Fix: see the message and the driver's log.
+    UNPREPARE_FAILED = "unprepare-failed"
     #: The pod has a device that none of its containers gets.
     #: Fix: name the claim in `resources.claims` of a container.
     DEVICE_UNUSED = "device-unused"

@@ -14,24 +14,26 @@ from typing import Final
 
 from dra_core.allocation.allocator.gates import DERIVED
 from dra_core.allocation.allocator.node_selectors import matches_node
-from dra_core.allocation.explaining import idle_nodes, pod_changes, shortages
+from dra_core.allocation.explaining import idle_nodes, pod_changes, shortages, timed_tolerations
 from dra_core.allocation.explaining.explanation import explain_claims
 from dra_core.allocation.explaining.trials import Trials
 from dra_core.allocation.placement.feasible_nodes import SchedulingContext, scheduling_context
 from dra_core.allocation.placement.nodes import missing_labels
 from dra_core.allocation.reasons import REMARKS, Code, Finding, cause_of
-from dra_core.cluster import claim_failures, refused_writes, terminating
+from dra_core.cluster import refused_writes, terminating
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.control.eviction import pod_groups
 from dra_core.errors import counted, listed
 from dra_core.model.claims import Claim
 from dra_core.pending import (
     dropped_fields,
+    evicted_pods,
     kueue,
     lost_devices,
     not_modelled,
     other_factors,
     partial_view,
+    troubles,
     unoffered_resources,
 )
 from dra_core.pending.binding import explain_binding
@@ -195,6 +197,8 @@ def _obstacles(claims: PodClaims, cluster: ClusterSnapshot, *, exists: bool) -> 
         exceeded = claims.quota_refusal_of_devices(cluster, exists=exists)
         if exceeded:
             return [exceeded]
+        if timed_tolerations.has_tolerations([*claims.waiting, *claims.allocated]):
+            return [*findings, *evicted_pods.explain(claims.waiting, claims.context(cluster))]
     if any(
         item.code not in (*REMARKS, Code.SLOW_SEARCH, Code.BINDING, Code.VOLUME)
         for item in findings
@@ -219,10 +223,7 @@ def _explain_deleted(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
         text = f"{name} {state}, but its finalizer {listed(finalizers)} keeps it; it was {removal}"
         return Finding(code, text, {"finalizers": finalizers})
     deleted = Finding(code, f"{name} is being {removal}")
-    failures = tuple(
-        Finding(code, claim_failures.describe(event), {"driver": event.get("reportingComponent")})
-        for event in claim_failures.failed_unprepares(pod, cluster)
-    )
+    failures = tuple(replace(item, code=code) for item in troubles.of_pod(pod, cluster))
     if not terminating.is_overdue(pod, cluster):
         return replace(deleted, details=failures)
     facts = {"overdue": True, "drivers": sorted(terminating.drivers(pod, cluster))}
@@ -483,14 +484,21 @@ def explain_claim(
         if not partial_view.applies(cluster):
             reasons = tuple(item for item in reasons if item.code is not Code.SCHEDULER)
         return Finding(Code.CLAIM_PENDING, text, {"pods": waiting}, reasons)
-    context = scheduling_context(None, (), cluster.fleet(), cluster.devices, cluster.classes)
-    findings: tuple[Finding, ...] = ()
-    if not partial_view.lacks_devices(cluster):
-        findings = tuple(_explain_devices([decoded], context, cluster))
-    if partial_view.applies(cluster):
-        findings += (partial_view.unseen(cluster),)
     text = f"{title} is not allocated, because no pod uses it"
-    return Finding(Code.CLAIM_UNUSED, text, details=findings)
+    return Finding(Code.CLAIM_UNUSED, text, details=tuple(_explain_unused(decoded, cluster)))
+
+
+def _explain_unused(claim: Claim, cluster: ClusterSnapshot) -> list[Finding]:
+    """Says what the first pod of a claim would find."""
+    findings: list[Finding] = []
+    if not partial_view.lacks_devices(cluster):
+        context = scheduling_context(None, (), cluster.fleet(), cluster.devices, cluster.classes)
+        findings += _explain_devices([claim], context, cluster)
+        if not cause_of(findings):
+            findings += evicted_pods.explain([claim], context)
+    if partial_view.applies(cluster):
+        findings.append(partial_view.unseen(cluster))
+    return findings
 
 
 def _pods_of(claim: Claim, namespace: str, cluster: ClusterSnapshot) -> list[str]:

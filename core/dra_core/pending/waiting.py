@@ -7,10 +7,9 @@ from dataclasses import replace
 from typing import Final
 
 from dra_core.allocation.reasons import REMARKS, Code, Finding, cause_of, without_advice
-from dra_core.cluster import terminating
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import InvalidValue, counted, listed
-from dra_core.pending import advice, kueue, stalled_rollouts
+from dra_core.pending import advice, kueue, stalled_rollouts, troubled_pods
 from dra_core.pending.explanation_cache import Explanations
 from dra_core.pending.progress import explain_new_pod, explain_pod
 from dra_core.wire import JSON
@@ -103,7 +102,6 @@ def _explain_pods(workload: JSON, cluster: ClusterSnapshot) -> Finding:
         elif not reasons:
             text = f"{name} {state}"
         return Finding(Code.PODS, text, {"pods": 0, "waiting": 0}, (*details, *reasons), cause)
-    details += (explain_pod(pod, cluster) for pod in pods if terminating.is_overdue(pod, cluster))
     waiting = list(filter(workloads.is_held_up, pods))
     facts = {"pods": len(pods), "waiting": len(waiting)}
     groups = _groups(waiting, cluster, devices_only=False)
@@ -127,6 +125,9 @@ def _explain_pods(workload: JSON, cluster: ClusterSnapshot) -> Finding:
         text += f": {cause}"
         # The first line now has the cause, so the only group need not repeat it.
         groups = (replace(groups[0], text=_pending_text(groups[0].facts["pods"], "")),)
+    troubled = troubled_pods.find(pods, cluster)
+    text += troubled_pods.summary(troubled)
+    details += troubled_pods.explain(troubled, cluster)
     return Finding(Code.PODS, text, facts, (*details, *groups), cause)
 
 

@@ -82,6 +82,21 @@ def container_states(pod: Mapping[str, Any]) -> list[JSON]:
     return [item.get("state") or {} for item in container_statuses(pod)]
 
 
+def has_exited(pod: Mapping[str, Any]) -> bool:
+    """Returns whether all containers have terminated, or an init container has failed.
+
+    The kubelet leaves the phase of such a pod as it is until its claims are unprepared.
+    """
+    status = status_of(pod)
+    for item in status.get("initContainerStatuses") or ():
+        if ((item.get("state") or {}).get("terminated") or {}).get("exitCode"):
+            return True
+    # A reduced pod has no status for a container that runs, so compare with the spec.
+    statuses = status.get("containerStatuses") or ()
+    terminated = sum("terminated" in (item.get("state") or {}) for item in statuses)
+    return terminated > 0 and terminated == len(pod["spec"].get("containers") or ())
+
+
 def container_failure(pod: Mapping[str, Any]) -> tuple[str, JSON]:
     """Returns the first container that has failed to start, with ``reason`` and ``message``.
 

@@ -82,11 +82,12 @@ class TieBreaks:
 _NODES: Final = "which of several suitable nodes get or lose pods"
 _ORDER: Final = "which of the new pods reach the scheduler first"
 LIKELY: Final = TieBreaks()
+REVERSED: Final = TieBreaks("order", _ORDER, is_reversed=True)
 #: The alternatives most likely to change a result come first, since a large cluster leaves time for
 #: only some.
 OTHERS: Final = (
     TieBreaks("node-choice", _NODES, NodeChoice.LAST_NAME),
-    TieBreaks("order", _ORDER, is_reversed=True),
+    REVERSED,
     TieBreaks(
         "rivals", "whether pods that already wait get free devices first", pending_first=False
     ),

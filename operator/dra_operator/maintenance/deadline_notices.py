@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from dra_core.control import drain_deadlines
+from dra_core.control.maintenance import Phase
 from dra_core.model.reduced import Pod
 from dra_core.wire.pods import is_deleting
 from dra_operator.maintenance.dependencies import Dependencies
@@ -38,6 +39,8 @@ class DeadlineNotices:
     def send(self, seen: Observed) -> bool:
         """Send the Events that are due. Returns whether some are left for the next step."""
         maintenance = seen.maintenance
+        if not self._name:
+            self._assume_told(seen)
         self._name = maintenance.name
         if seen.evicts:
             return False
@@ -46,6 +49,17 @@ class DeadlineNotices:
             return self._tell((), "")
         text = drain_deadlines.notice(self._name, maintenance.deadline, maintenance.reason)
         return self._tell((pod for group in seen.groups for pod in group.running), text)
+
+    def _assume_told(self, seen: Observed) -> None:
+        """Prepare a withdrawal if the spec has changed since an earlier leader let pods finish.
+
+        That change may have removed a deadline, and the operator cannot read its own Events.
+        """
+        maintenance = seen.maintenance
+        status = maintenance.status
+        has_changed = status.get("observedGeneration") != maintenance.generation
+        if has_changed and status.get("phase") == Phase.CORDONED.value:
+            self._sent = {pod.uid: _Notice("", 0.0) for pod in seen.pods}
 
     def withdraw(self) -> bool:
         """Tell the pods that the maintenance is deleted. Returns whether some are left."""

@@ -12,7 +12,7 @@ from dra_testing.e2e import advice
 from dra_testing.objects import builders
 from dra_testing.objects.builders import GPU, request
 from dra_testing.objects.small_clusters import event
-from dra_testing.programs.command_line import dra
+from dra_testing.programs.command_line import dra, write
 from testcluster.fixtures import running
 from testcluster.polling import wait_for
 from testcluster.repository import MANIFESTS
@@ -132,6 +132,24 @@ def test_with_the_role_it_names_the_causes_that_no_tenant_hides(lab, tmp_path):
         assert explain(kubeconfig, "taken").splitlines()[0] == "pod team-a/taken is pending"
         assert "5 pods wait" in explain(kubeconfig)
         assert "the scheduler says: " in explain(kubeconfig, "claim/taken")
+
+
+def test_simulate_says_at_once_that_other_namespaces_may_have_the_devices(lab, tmp_path):
+    wanted = builders.template(
+        "t",
+        request(
+            "r",
+            selectors=model("broken"),
+            tolerations=[{"operator": "Exists", "effect": "NoSchedule"}],
+        ),
+    )
+    spec = builders.pod_spec(builders.from_template("t"), tolerations=[{"operator": "Exists"}])
+    new = write(tmp_path / "new.yaml", wanted, builders.pod("new", spec))
+    with tenant(lab, tmp_path, has_role=True) as kubeconfig:
+        result = dra("simulate", "-f", new, "-n", "team-a", f"--kubeconfig={kubeconfig}")
+    assert "would run" in result.rows[0]
+    assert "other namespaces may have the devices" in result.rows[0]
+    assert result.status == 0
 
 
 def test_without_the_role_it_says_what_the_namespace_shows(lab, tmp_path):

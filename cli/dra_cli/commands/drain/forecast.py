@@ -35,7 +35,7 @@ def forecast(client: ApiClient, devices: Collection[DeviceId], notice: Notice) -
     try:
         cluster.from_server(client, snapshot, "", notice)
         if snapshot.has_all_pods:
-            snapshots.read_volumes(client, snapshot)
+            snapshots.read_for_new_pods(client, snapshot, [""])
             return list(lines(snapshot, devices))
         notice("cannot tell whether evicted pods would find other devices")
     except DraError as error:
@@ -61,8 +61,9 @@ def lines(snapshot: ClusterSnapshot, devices: Collection[DeviceId]) -> Iterator[
         snapshot.devices.rule_changed("ADDED", rule | {"metadata": {"name": str(device)}})
     yield from (f"{text}." for text in sorted(simulation.assumptions))
     outcomes = simulation.run([], evicted)
-    stuck = [outcome for outcome in outcomes if not outcome.fits]
-    if outcomes and not stuck:
+    stuck = [outcome for outcome in outcomes if not outcome.runs]
+    uncertain = [outcome for outcome in outcomes if outcome.is_uncertain]
+    if outcomes and not stuck and not uncertain:
         pods = "The evicted pod" if len(outcomes) == 1 else f"All {len(outcomes)} evicted pods"
         yield f"{pods} would find other devices."
     if stuck:
@@ -72,6 +73,10 @@ def lines(snapshot: ClusterSnapshot, devices: Collection[DeviceId]) -> Iterator[
         if number < _EXPLAINED:
             for reason in outcome.reasons:
                 yield from explanations.lines(reason, 2)
+    if uncertain:
+        share = f"{len(uncertain)} of {counted(len(outcomes), 'evicted pod')}"
+        yield f"{share} may find no device, and would run only with luck:"
+    yield from (f"  {workloads.title(outcome.workload)}" for outcome in uncertain)
     bare = [pod for pod in evicted if not is_recreated(pod)]
     if bare:
         yield f"This assumes that you recreate {counted(len(bare), 'pod')} without a controller."

@@ -90,6 +90,23 @@ def undrain(operator):
     operator.store.remove(MAINTENANCES, [operator.server.data["metadata"]["uid"]])
 
 
+def test_a_new_leader_withdraws_a_deadline_that_was_removed_meanwhile():
+    operator = cordon()
+    operator.run(10)
+    change(operator, deadline=None)
+    successor = Operator(operator.server)
+    successor.run(10)
+    assert withdrawn(successor) == sorted(operator.server.pods)
+
+
+def test_a_new_leader_sends_nothing_about_an_unchanged_cordon():
+    operator = cordon(deadline=None)
+    operator.run(10)
+    successor = Operator(operator.server)
+    successor.run(10)
+    assert notices(successor) == []
+
+
 def test_an_undrain_withdraws_the_notices_once():
     operator = cordon()
     operator.run(10)
