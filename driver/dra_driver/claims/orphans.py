@@ -108,7 +108,7 @@ class Orphans:
         others = dict.fromkeys(self._prepared.without_checkpoint())
         for checkpoint in filter(None, map(self._prepared.read, self._prepared.claims())):
             claim = checkpoint.claim.reference
-            if not self._recoverer.preparer.skips_unprepare(checkpoint):
+            if not self._recoverer.unpreparer.is_left_to_driver(checkpoint):
                 others[claim] = None
             elif self._recoverer.is_orphan(claim, checkpoint):
                 # The kubelet leaves unpreparing to the driver, so the claim is not reported.

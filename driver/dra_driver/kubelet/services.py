@@ -17,6 +17,7 @@ from dra_core.errors import printable
 from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID, DriverName
 from dra_driver.claims.preparer import KubeletDevice, Preparer
+from dra_driver.claims.unpreparer import Unpreparer
 from dra_driver.kubelet.unix_server import Register, target
 from dra_protos import (
     dra_v1_pb2,
@@ -97,8 +98,16 @@ class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
 class DraPlugin:
     """Serves v1 or v1beta1 of the gRPC service ``DRAPlugin``. Only v1 has ``share_id``."""
 
-    def __init__(self, preparer: Preparer, messages: ModuleType, *, has_share_id: bool) -> None:
+    def __init__(
+        self,
+        preparer: Preparer,
+        unpreparer: Unpreparer,
+        messages: ModuleType,
+        *,
+        has_share_id: bool,
+    ) -> None:
         self._preparer = preparer
+        self._unpreparer = unpreparer
         self._messages: Any = messages
         self._has_share_id = has_share_id
 
@@ -115,7 +124,7 @@ class DraPlugin:
 
     async def NodeUnprepareResources(self, request: Any, context: Context) -> Any:
         with _tracked_call(context) as (timeout, is_active):
-            results = await self._preparer.unprepare(_references(request), timeout, is_active)
+            results = await self._unpreparer.unprepare(_references(request), timeout, is_active)
         response = self._messages.NodeUnprepareResourcesResponse()
         for uid, result in results.items():
             response.claims[uid].error = printable(result.error, _ERROR_MAX)
@@ -142,9 +151,9 @@ class _V1beta1(DraPlugin, dra_v1beta1_pb2_grpc.DRAPluginServicer):
     pass
 
 
-def dra_services(preparer: Preparer) -> list[Register]:
-    v1 = _V1(preparer, dra_v1_pb2, has_share_id=True)
-    v1beta1 = _V1beta1(preparer, dra_v1beta1_pb2, has_share_id=False)
+def dra_services(preparer: Preparer, unpreparer: Unpreparer) -> list[Register]:
+    v1 = _V1(preparer, unpreparer, dra_v1_pb2, has_share_id=True)
+    v1beta1 = _V1beta1(preparer, unpreparer, dra_v1beta1_pb2, has_share_id=False)
     return [
         lambda server: dra_v1_pb2_grpc.add_DRAPluginServicer_to_server(v1, server),
         lambda server: dra_v1beta1_pb2_grpc.add_DRAPluginServicer_to_server(v1beta1, server),

@@ -235,7 +235,11 @@ class ClaimsHarness:
 
     def begin(self, operation, *names, timeout=60):
         """Begins a call to "prepare" or "unprepare", and does not wait for its answer."""
-        call = Call(getattr(self.controller.preparer, operation), names, timeout)
+        methods = {
+            "prepare": self.controller.preparer.prepare,
+            "unprepare": self.controller.unpreparer.unprepare,
+        }
+        call = Call(methods[operation], names, timeout)
         self._calls.append(call)
         return call
 

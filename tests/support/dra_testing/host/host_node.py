@@ -107,7 +107,7 @@ class Node:
         return self.paths(name)
 
     def end(self, name):
-        self.controller.preparer.unprepare_claim(self.claims.pop(name).reference)
+        self.controller.unpreparer.unprepare_claim(self.claims.pop(name).reference)
 
     def edits(self, name):
         file = self.cdi / f"k8s.{DRIVER}-claim_{self.claims[name].reference.uid}.json"

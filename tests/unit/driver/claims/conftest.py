@@ -4,10 +4,10 @@ import pytest
 
 from dra_driver.claims import (
     call_priority,
+    claim_reads,
     device_statuses,
     operations,
     orphans,
-    preparer,
     recovery_loop,
 )
 from dra_service.process.backoff import Backoff
@@ -21,7 +21,7 @@ def driver(tmp_path, monkeypatch):
     monkeypatch.setattr(orphans, "INTERVAL", TICK)
     monkeypatch.setattr(call_priority, "_POLL_INTERVAL", TICK)
     monkeypatch.setattr(operations, "_POLL_INTERVAL", TICK)
-    monkeypatch.setattr(preparer, "_READ_TIMEOUT", 0)
+    monkeypatch.setattr(claim_reads, "_READ_TIMEOUT", 0)
     monkeypatch.setattr(device_statuses, "_BACKOFF", Backoff(TICK, TICK))
     harness = ClaimsHarness(tmp_path)
     harness.start()

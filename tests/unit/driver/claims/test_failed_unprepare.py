@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from dra_core.errors import StorageError
-from dra_driver.claims import preparer, recovery_loop
+from dra_driver.claims import claim_reads, recovery_loop
 from dra_testing.driver.claims_in_memory import ClaimsHarness
 from testcluster.polling import wait_for
 
@@ -18,7 +18,7 @@ until = partial(wait_for, "the driver's background work", interval=TICK)
 def node(tmp_path, monkeypatch):
     monkeypatch.setattr(recovery_loop, "INTERVAL", TICK)
     monkeypatch.setattr(recovery_loop, "_LONGEST_PAUSE", TICK)
-    monkeypatch.setattr(preparer, "_READ_TIMEOUT", 0)
+    monkeypatch.setattr(claim_reads, "_READ_TIMEOUT", 0)
     harness = ClaimsHarness(tmp_path)
     harness.start()
     yield harness

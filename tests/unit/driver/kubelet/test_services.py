@@ -57,7 +57,7 @@ def preparer():
 @pytest.fixture
 def kubelet(short_path, preparer):
     path = short_path / "dra.sock"
-    with serving(path, *services.dra_services(preparer)):
+    with serving(path, *services.dra_services(preparer, preparer)):
         yield Kubelet(path, path)
 
 
@@ -126,7 +126,7 @@ def test_a_driver_is_registered_until_the_kubelet_rejects_it(short_path):
 def test_a_socket_is_made_again_and_one_of_another_process_is_kept(short_path, preparer):
     path = short_path / "folder" / "dra.sock"
     path.parent.mkdir()
-    with serving(path, *services.dra_services(preparer)) as server:
+    with serving(path, *services.dra_services(preparer, preparer)) as server:
         inode = path.stat().st_ino
         server.repair()
         assert (path.stat().st_ino, server.last_error) == (inode, "")

@@ -294,9 +294,10 @@ class Node(RuleBasedStateMachine):
         self.prepare(-1, -1)
 
     def call(self, method, uid, instance):
-        preparer = self.instances[instance % len(self.instances)].claims.preparer
+        claims = self.instances[instance % len(self.instances)].claims
+        methods = {"prepare": claims.preparer.prepare, "unprepare": claims.unpreparer.unprepare}
         claim = ClaimReference("default", uid, uid)
-        error = asyncio.run(getattr(preparer, method)([claim], 30.0, lambda: True))[uid].error
+        error = asyncio.run(methods[method]([claim], 30.0, lambda: True))[uid].error
         unplugged = self.wanted[uid][0] not in self.present and "not plugged in" in error
         held = any(other != uid and other in error for other in self.prepared)
         assert not error or unplugged or held, error
