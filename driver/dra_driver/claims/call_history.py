@@ -21,6 +21,8 @@ class CallHistory:
         self.pods: dict[ClaimUID, str] = {}
         #: The claims that may have data in their status.
         self.with_status: set[ClaimUID] = set()
+        #: The claims from before the reboot whose prepare has neither returned nor failed since.
+        self.awaiting_prepare: set[ClaimUID] = set()
         #: Recently unprepared claims, oldest first. If the kubelet repeats a call that timed out,
         #: the vendor is not called again for them.
         self._unprepared: dict[ClaimUID, None] = {}

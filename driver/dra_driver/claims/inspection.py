@@ -117,7 +117,9 @@ class Inspection:
 
     def _state(self, uid: ClaimUID, checkpoint: Checkpoint) -> tuple[State, str]:
         if not checkpoint.cdi:
-            return State.UNFINISHED, _UNFINISHED
+            has_hung = self._checkpoints.note(uid, Note.HUNG)
+            failure = self._checkpoints.note(uid, Note.FAILURE) if has_hung else None
+            return State.UNFINISHED, failure or _UNFINISHED
         if self._cdi_directory.has_document(uid, checkpoint.cdi):
             return State.PREPARED, ""
         if checkpoint.boot_id != files.boot_id():  # devices may have other numbers now

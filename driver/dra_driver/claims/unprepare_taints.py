@@ -7,9 +7,11 @@ would wait on the node, even beside idle devices.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
+
+import structlog
 
 from dra_core.claims import exclusivity
 from dra_core.claims.exclusivity import Hardware, Use
@@ -20,6 +22,8 @@ from dra_core.model.taints import UNPREPARE_FAILED_KEY, DeviceTaint, Effect
 from dra_core.names import ClaimUID, NodeName
 from dra_driver.claims.device_reservations import DeviceReservations
 from dra_driver.publishing.rules import removed_devices, renamed_devices
+
+_log = structlog.get_logger(__name__)
 
 _TAINT: Final = DeviceTaint(UNPREPARE_FAILED_KEY, Effect.NO_SCHEDULE.value)
 
@@ -36,18 +40,31 @@ class UnprepareTaints:
         self._node = node
         self._reservations = reservations
         self._failed = failed
+        #: The unexpected errors that are logged, by pool and type.
+        self._logged: set[tuple[str, type]] = set()
 
     def with_taints(self, pool: Pool) -> Pool:
         failed = self._failed()
         if not failed:
             return pool
-        with contextlib.suppress(Exception):  # a vendor's malformed pool; the publisher reports it
+        with self._logging_errors(pool):
             names = self._unavailable(pool, failed)
-            return replace(pool, devices=tuple(self._tainted(d, pool, names) for d in pool.devices))
+            pool = replace(pool, devices=tuple(self._tainted(d, pool, names) for d in pool.devices))
         return pool
 
+    @contextlib.contextmanager
+    def _logging_errors(self, pool: Pool) -> Iterator[None]:
+        """Keeps a malformed device, which the publisher reports, from hiding the others' taints."""
+        try:
+            yield
+        except Exception as error:  # noqa: BLE001 - the pool is not validated yet
+            name = str(getattr(pool, "name", ""))
+            if (name, type(error)) not in self._logged:
+                self._logged.add((name, type(error)))
+                _log.exception("failed to taint the devices of a failed unprepare", pool=name)
+
     def _tainted(self, device: Device, pool: Pool, names: Collection[str]) -> Device:
-        with contextlib.suppress(Exception):  # a malformed device must not hide the others' taints
+        with self._logging_errors(pool):
             is_local = pool.nodes is Nodes.THIS or device.node_name == self._node
             if is_local and device.name in names:
                 return removed_devices.with_taint(device, _TAINT)
@@ -84,7 +101,7 @@ class UnprepareTaints:
         counter_sets = {item.name: item for item in pool.shared_counters}
         held_sets = {name for use in held for name in _counter_set_names(use)}
         for device in well_formed:
-            with contextlib.suppress(Exception):
+            with self._logging_errors(pool):
                 shares_counters = any(c.counter_set in held_sets for c in device.consumes_counters)
                 if shares_counters and _is_blocked(device, counter_sets, held, others):
                     names.add(device.name)

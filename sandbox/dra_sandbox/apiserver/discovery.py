@@ -10,6 +10,7 @@ import json
 import lzma
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -72,10 +73,23 @@ class Resource:
         return self.group, self.version, self.kind
 
 
+def _recorded(minor: int) -> JSON:
+    recorded: JSON = json.loads(
+        lzma.decompress((_DATA / f"discovery-{minor}.json.xz").read_bytes())
+    )
+    return recorded
+
+
+@cache
+def git_version(minor: int) -> str:
+    """Returns the release that the sandbox imitates for a minor version, such as ``v1.36.3``."""
+    return str(_recorded(minor)["version"]["gitVersion"])
+
+
 class Catalog:
     def __init__(self, minor: int, disabled: frozenset[str] = frozenset()) -> None:
         """``disabled`` has the plural names of resources whose feature gate is off."""
-        recorded = json.loads(lzma.decompress((_DATA / f"discovery-{minor}.json.xz").read_bytes()))
+        recorded = _recorded(minor)
         self.version: JSON = recorded["version"]
         self.columns: Mapping[str, list[JSON]] = recorded["columns"]
         self.core = _served(recorded["api"], disabled)

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
 from dra_core.errors import PreparationFailed
+from dra_core.schema.behaviours import KUBELET_KEEPS_CLAIMS_IN_USE
 from dra_core.schema.servers import Server
-from dra_sandbox.client import JSON, AsyncApiClient
+from dra_core.wire.pods import has_ended
+from dra_sandbox.client import JSON, AsyncApiClient, key
 from dra_sandbox.kubelet.plugins import Plugins, PreparedDevice
 from dra_sandbox.objects import is_reserved_for
 
@@ -32,6 +35,7 @@ class Claims:
 
     def __init__(self, api: AsyncApiClient, plugins: Plugins, server: Server) -> None:
         self._holds_pods_back = server.minor >= _HOLDS_PODS_BACK_SINCE
+        self._keeps_claims_in_use = KUBELET_KEEPS_CLAIMS_IN_USE.applies_to(server.minor)
         self._api = api
         self._plugins = plugins
         self._prepared: dict[str, _Prepared] = {}
@@ -42,26 +46,38 @@ class Claims:
         Returns the devices of each claim, by the claim's name in ``spec.resourceClaims``. Raises
         PreparationFailed and ApiError.
         """
-        uid, namespace = pod["metadata"]["uid"], pod["metadata"]["namespace"]
-        devices = {}
-        for name, claim_name in claim_names(pod):
-            claim = await self._api.request("GET", CLAIMS.format(namespace, claim_name))
-            if not is_reserved_for(claim, pod):
-                raise PreparationFailed(f"ResourceClaim {claim_name} is not reserved for the pod")
-            if claim["metadata"]["uid"] not in self._prepared:
-                # A kubelet tracks no claim whose driver is missing, so its pod can be deleted.
-                for driver in _drivers(claim, "NodePrepareResources"):
-                    self._plugins.check_registered(driver)
+        claims = await self._checked_claims(pod)
+        entries = {}
+        for name, claim in claims.items():
             known = self._prepared.setdefault(claim["metadata"]["uid"], _Prepared(claim))
-            if known.is_being_unprepared and self._holds_pods_back:
-                raise PreparationFailed(f"ResourceClaim {claim_name} is being unprepared")
-            known.pods.add(uid)  # before the lock, so that a running unprepare() keeps the entry
+            # Before the lock, so that a running unprepare() keeps the entry.
+            known.pods.add(pod["metadata"]["uid"])
+            entries[name] = known
+        devices = {}
+        for name, known in entries.items():
             async with known.lock:
-                for driver in _drivers(claim, "NodePrepareResources"):
+                for driver in _drivers(claims[name], "NodePrepareResources"):
                     if driver not in known.devices:
-                        known.devices[driver] = await self._plugins.prepare(driver, claim)
+                        known.devices[driver] = await self._plugins.prepare(driver, claims[name])
             devices[name] = tuple(d for prepared in known.devices.values() for d in prepared)
         return devices
+
+    async def _checked_claims(self, pod: JSON) -> dict[str, JSON]:
+        """Reads the pod's claims. A pod that fails here is not tracked, so it can be deleted."""
+        claims = {}
+        for name, claim_name in claim_names(pod):
+            path = CLAIMS.format(pod["metadata"]["namespace"], claim_name)
+            claim = claims[name] = await self._api.request("GET", path)
+            if not is_reserved_for(claim, pod):
+                raise PreparationFailed(f"ResourceClaim {claim_name} is not reserved for the pod")
+            for driver in _drivers(claim, "NodePrepareResources"):
+                self._plugins.check_registered(driver)
+        for claim in claims.values():
+            known = self._prepared.get(claim["metadata"]["uid"])
+            if known and known.is_being_unprepared and self._holds_pods_back:
+                claim_name = claim["metadata"]["name"]
+                raise PreparationFailed(f"ResourceClaim {claim_name} is being unprepared")
+        return claims
 
     def forget_devices(self) -> None:
         """After a reboot each claim must be prepared again. It must still be unprepared later."""
@@ -79,21 +95,35 @@ class Claims:
         ]
         await asyncio.gather(*calls, return_exceptions=True)
 
-    async def unprepare(self, pod_uid: str) -> None:
-        """Unprepare the claims that only this pod uses. After PreparationFailed, call it again."""
+    async def unprepare(self, pod: JSON) -> None:
+        """Unprepare the claims that only this pod uses. After PreparationFailed, call it again.
+
+        Up to 1.36, a kubelet only counts the pods of a claim. So the end of a pod that it has never
+        tracked unprepares the claim of the one pod that it has.
+        """
+        pod_uid = pod["metadata"]["uid"]
+        counted = set() if self._keeps_claims_in_use or has_ended(pod) else _claim_keys(pod)
         for claim_uid, known in list(self._prepared.items()):
-            if pod_uid not in known.pods:
+            if pod_uid not in known.pods and key(known.claim) not in counted:
                 continue
             async with known.lock:
-                if known.pods == {pod_uid}:
+                ending = {pod_uid}
+                if len(known.pods) == 1:
+                    ending |= known.pods
                     known.is_being_unprepared = True
                     for driver in _drivers(known.claim, "NodeUnprepareResources"):
                         await self._plugins.unprepare(driver, known.claim)
                         known.devices.pop(driver, None)
                 known.is_being_unprepared = False
-                known.pods.discard(pod_uid)
+                known.pods -= ending
                 if not known.pods:
                     self._prepared.pop(claim_uid, None)
+
+
+def _claim_keys(pod: JSON) -> set[tuple[str, str]]:
+    with contextlib.suppress(PreparationFailed):
+        return {(pod["metadata"]["namespace"], name) for _, name in claim_names(pod)}
+    return set()
 
 
 def claim_names(pod: JSON) -> Iterator[tuple[str, str]]:

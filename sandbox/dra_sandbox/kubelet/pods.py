@@ -253,7 +253,7 @@ class Pods:
         metadata = pod["metadata"]
         while True:
             try:
-                await self._claims.unprepare(metadata["uid"])
+                await self._claims.unprepare(pod)
                 break
             except DraError as error:
                 _log.warning("failed to unprepare claims", pod=metadata["name"], error=str(error))

@@ -9,12 +9,18 @@ from dra_core.schema.servers import GATES
 from dra_core.wire import JSON
 
 
+def kubelet_minor(node: JSON) -> int | None:
+    """Returns the minor version that the node's kubelet reports, such as 36, or None."""
+    version = ((node.get("status") or {}).get("nodeInfo") or {}).get("kubeletVersion")
+    match = re.match(r"v?1\.(\d{1,4})", str(version))
+    return int(match[1]) if match else None
+
+
 def old_kubelet(node: JSON) -> str:
     """Returns the version of the kubelet if it does not know ``resource.k8s.io/v1``, or ""."""
-    version = ((node.get("status") or {}).get("nodeInfo") or {}).get("kubeletVersion")
-    match = re.match(r"v?(1\.(\d{1,4}))", str(version))
-    if match and int(match[2]) < min(GATES):
-        return match[1]
+    minor = kubelet_minor(node)
+    if minor is not None and minor < min(GATES):
+        return f"1.{minor}"
     return ""
 
 

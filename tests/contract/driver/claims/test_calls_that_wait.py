@@ -111,17 +111,17 @@ def test_a_call_that_the_kubelet_gives_up_during_the_read_prepares_nothing(node)
 
 
 def test_a_call_that_the_kubelet_gives_up_while_it_waits_for_its_turn_is_skipped(node):
-    serialized(node)
+    driver = serialized(node)
     barrier = node.harness.barrier("a")
     slow, given_up, later = node.claim("slow-a"), node.claim("plain-0"), node.claim("plain-0")
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         running = pool.submit(node.prepare, slow)
         wait_for("the vendor is called", node.harness.calls)
         with node.harness.kubelet().preparing(given_up) as call:
-            wait_for("it waits for its turn", node.harness.checkpoint(given_up.uid).exists)
+            assert slow.uid in driver.wait_for("claim operation waits")["waits_for"]
             call.cancel()
         assert call.code() is grpc.StatusCode.CANCELLED
-        assert "is in use" in node.prepare(later)
+        node.harness.kubelet().unprepare()  # by now the driver has seen the end of the call
         open_barrier(barrier)
         assert running.result() == ""
     wait_for("its device is free", lambda: node.prepare(later) == "")
@@ -136,11 +136,10 @@ def test_a_call_that_has_timed_out_takes_its_turn_if_its_pod_still_waits(node):
     for number, claim in enumerate(queued):
         node.claims.allocate(claim, [AllocatedDevice(f"plain-{number}", VENDOR)], pod="p")
     assert "timed out" in node.prepare(slow)
-    assert all("timed out" in a.error for a in node.harness.kubelet().prepare(*queued).values())
-    wait_for("all are queued", lambda: all(node.harness.checkpoint(c.uid).exists() for c in queued))
+    assert all(slow.uid in a.error for a in node.harness.kubelet().prepare(*queued).values())
     node.claims.delete(deleted.name)
     node.claims.allocate(moved, [AllocatedDevice("plain-9", VENDOR)], pod="p")
-    assert "not started yet" in node.unprepare(ended, timeout=2.0)
+    assert slow.uid in node.unprepare(ended, timeout=2.0)
 
     open_barrier(barrier)
 

@@ -129,12 +129,12 @@ def test_a_driver_that_stops_begins_no_repeat_and_reports_none(node):
 
 def test_new_pods_wait_for_one_repeat(node):
     barriers = close_barriers(node, prepared_earlier(node, *(f"slow-{n}" for n in range(6))))
-    restart(node)
+    driver = restart(node)
     running = call_number(node, 0)
     kubelet = node.harness.kubelet()
     new = [node.claim("plain-0"), node.claim("plain-1")]
     with kubelet.preparing(new[0]), kubelet.preparing(new[1]):
-        wait_for("both wait", lambda: all(node.harness.checkpoint(c.uid).exists() for c in new))
+        driver.wait_for("claim operation waits", count=2)
         assert node.harness.calls() == [running]
         open_barrier(barriers[running])
         expected = {f"prepare {claim.uid}" for claim in new}

@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import shutil
+import tempfile
 import threading
 from collections import defaultdict
 
@@ -38,6 +40,7 @@ class ClaimServer(RecordingClient):
         self.claims = {}
         #: The status with which requests fail, by method or by method and name of the claim.
         self.failing = {}
+        self.kubelet_version = "v1.37.2"
 
     def allocate(self, name, device, *more, node="n1", uid=None, pods=(), at=""):
         """Creates or replaces a claim. Each device is a name, or a :func:`result`.
@@ -58,6 +61,8 @@ class ClaimServer(RecordingClient):
         name = request.path.removesuffix("/status").rpartition("/")[2]
         if status := self.failing.get(request.method) or self.failing.get((request.method, name)):
             return {"message": "failing"}, status, None
+        if request.path.startswith("/api/v1/nodes/"):
+            return {"status": {"nodeInfo": {"kubeletVersion": self.kubelet_version}}}, 200, None
         if name == "resourceclaims":
             return {"items": list(self.claims.values())}, 200, None
         claim = self.claims.get(name)
@@ -196,6 +201,7 @@ class ClaimsHarness:
             report=self._report,
             metrics=self.metrics,
             boot_id=boot,
+            read_node=lambda: self.server.request("GET", f"/api/v1/nodes/{node}"),
             **{"timeout": 60} | more,
         )
         self.controller.open()
@@ -232,6 +238,23 @@ class ClaimsHarness:
             assert not thread.is_alive()
         while self._calls:
             self._calls.pop().results()
+
+    def register(self, kubelet_version):
+        """A kubelet registers the driver. Returns once the driver has learned its version."""
+        self.server.kubelet_version = kubelet_version
+        self.controller.registered()
+        until(lambda: self.controller.kubelet.minor is not None)
+
+    def crash(self):
+        """Stops the driver, and restores its files as they were while its calls still ran."""
+        claims = self.folder / "plugin" / "claims"
+        with tempfile.TemporaryDirectory(dir=self.folder) as saved:
+            shutil.copytree(claims, f"{saved}/claims", ignore=shutil.ignore_patterns(".*"))
+            shutil.copytree(self.folder / "cdi", f"{saved}/cdi")
+            self.stop()
+            shutil.rmtree(claims)
+            shutil.copytree(f"{saved}/claims", claims)
+            shutil.copytree(f"{saved}/cdi", self.folder / "cdi", dirs_exist_ok=True)
 
     def begin(self, operation, *names, timeout=60):
         """Begins a call to "prepare" or "unprepare", and does not wait for its answer."""

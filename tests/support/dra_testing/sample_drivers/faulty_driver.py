@@ -22,6 +22,7 @@ PROGRAM = (sys.executable, "-m", "dra_testing.sample_drivers.faulty_driver")
 #: Seconds in place of those that have no setting.
 _TIMERS = {
     "dra_driver.claims.claim_reads._READ_TIMEOUT": 0.0,
+    "dra_driver.claims.postponed_checks.INTERVAL": 0.3,
     "dra_driver.claims.recovery_loop.INTERVAL": 0.3,
     "dra_driver.claims.recovery_loop._LONGEST_PAUSE": 0.6,
     "dra_driver.process.lifetime._REPAIR_INTERVAL": 0.05,

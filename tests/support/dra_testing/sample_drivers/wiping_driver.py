@@ -1,5 +1,6 @@
 """A driver whose two boards keep a tenant's data in a directory, until ``unprepare`` wipes it."""
 
+import time
 from pathlib import Path
 
 from dra_driver import api
@@ -9,7 +10,10 @@ BOARDS = ("board-0", "board-1")
 
 
 class Boards:
-    """The wipe fails while the option's folder has a file ``broken``."""
+    """The wipe fails while the option's folder has a file ``broken``.
+
+    It hangs while there is a file such as ``board-0.hangs``.
+    """
 
     DRIVER_NAME, SUMMARY = NAME, "boards with memory"
     OPTIONS = (
@@ -40,6 +44,8 @@ class Boards:
 
     def unprepare(self, _claim, results):
         for result in results:
+            while (self._folder / f"{result.device}.hangs").exists():
+                time.sleep(0.05)
             if (self._folder / "broken").exists():
                 raise api.PreparationFailed(f"{result.device}: the wipe failed")
             for file in (self._folder / result.device).glob("*"):

@@ -8,6 +8,7 @@ from dra_driver.claims import (
     device_statuses,
     operations,
     orphans,
+    postponed_checks,
     recovery_loop,
 )
 from dra_service.process.backoff import Backoff
@@ -19,6 +20,7 @@ def driver(tmp_path, monkeypatch):
     """A running driver without claims, whose background work has hardly a pause."""
     monkeypatch.setattr(recovery_loop, "INTERVAL", TICK)
     monkeypatch.setattr(orphans, "INTERVAL", TICK)
+    monkeypatch.setattr(postponed_checks, "INTERVAL", TICK)
     monkeypatch.setattr(call_priority, "_POLL_INTERVAL", TICK)
     monkeypatch.setattr(operations, "_POLL_INTERVAL", TICK)
     monkeypatch.setattr(claim_reads, "_READ_TIMEOUT", 0)

@@ -4,6 +4,7 @@ import shutil
 from dataclasses import replace
 
 import pytest
+from structlog.testing import capture_logs
 
 from dra_core.errors import StorageError
 from dra_core.model.taints import UNPREPARE_FAILED_KEY
@@ -242,3 +243,18 @@ def test_the_event_quotes_only_a_dra_error(driver, error, is_quoted):
     [note] = driver.notes
     assert "team/a (UID a)" in note
     assert ("the device is busy" in note) is is_quoted
+
+
+@pytest.mark.parametrize(
+    "function", ["renamed_devices.origins", "removed_devices.with_taint", "exclusivity.conflict"]
+)
+def test_a_bug_that_drops_the_taint_is_logged_once(driver, monkeypatch, function):
+    fail_to_unprepare(driver, "half-0")
+    monkeypatch.setattr(f"dra_driver.claims.unprepare_taints.{function}", None)
+
+    with capture_logs() as logs:
+        tainted(driver)
+        tainted(driver)
+
+    errors = [line for line in logs if line["event"].startswith("failed to taint")]
+    assert [line["pool"] for line in errors] == ["n1"]

@@ -283,10 +283,7 @@ def give_up_behind_another_claim(driver, **allocation):
     """The kubelet's call for "b" times out, while it waits for the vendor's prepare of "a"."""
     hang_in_prepare(driver)
     driver.server.allocate("b", "gpu-1", **allocation)
-    call = driver.begin("prepare", "b", timeout=BRIEF)
-    until(driver.checkpoint("b").exists)
-    assert call.error()  # it may have timed out before the prepare began
-    assert "still running" in driver.begin("prepare", "b", timeout=BRIEF).error()
+    until(lambda: "its turn" in driver.begin("prepare", "b", timeout=BRIEF).error())
     assert driver.vendor.calls == ["prepare a"]
 
 
@@ -350,7 +347,7 @@ def hang_in_the_first_recovery(driver, *names):
     driver.vendor.calls.clear()
     driver.edits_changed.set()
     [call] = until(lambda: list(driver.vendor.calls))
-    until(lambda: not driver.controller.preparer.outdated())
+    until(lambda: driver.controller.preparer.outdated() == set(names) - {call.split()[1]})
     return call.removeprefix("prepare ")
 
 
@@ -358,7 +355,7 @@ def test_a_new_pod_waits_for_only_one_of_the_claims_that_are_prepared_again(seri
     first = hang_in_the_first_recovery(serial, "a", "b", "c")
     serial.server.allocate("new", "gpu-0")
     call = serial.begin("prepare", "new")
-    until(serial.checkpoint("new").exists)
+    until(lambda: "its turn" in serial.begin("prepare", "new", timeout=BRIEF).error())
 
     serial.vendor.release(f"prepare {first}")
 
