@@ -32,6 +32,8 @@ from dra_core.wire.versions import GROUP, VERSIONS, version_of
 
 #: Maximum seconds of processor time for evaluating all selectors on all devices.
 _SELECTOR_SECONDS: Final = 10.0
+#: kustomize needs no ``apiVersion`` in its own files.
+_OF_KUSTOMIZE: Final = ("Kustomization", "Component")
 #: The kind in resource.k8s.io that is skipped.
 _NOT_VALIDATED: Final = "ResourcePoolStatusRequest"
 #: Before Kubernetes 1.37, a cluster with one of these feature gates is assumed to also serve the
@@ -128,6 +130,7 @@ def find(
             findings += [Finding("warning", index, _name(obj), *warning) for warning in warnings]
         else:
             errors = _pod_errors(obj, target.server)
+            findings += _missing_type(index, obj)
         findings += [Finding("error", index, _name(obj), *error) for error in errors]
     # An invalid object gets no warning about unused claims: a misspelt or misplaced field may be
     # why no container seems to use them.
@@ -148,6 +151,21 @@ def _in_namespace(obj: Mapping[str, Any], namespace: str) -> Mapping[str, Any]:
     if obj.get("kind") in ("ResourceClaim", "ResourceClaimTemplate") or pod_lint.uses_claims(obj):
         return {**obj, "metadata": {**metadata, "namespace": namespace}}
     return obj
+
+
+def _missing_type(index: int, obj: Mapping[str, Any]) -> Iterator[Finding]:
+    """Warns of a document that would be an object, but for its ``apiVersion`` or its ``kind``."""
+    missing = [field for field in ("apiVersion", "kind") if not obj.get(field)]
+    if len(missing) != 1 or not isinstance(obj.get("metadata"), Mapping):
+        return
+    if obj.get("kind") in _OF_KUSTOMIZE:
+        return
+    (field,) = missing
+    message = "is missing, so kubectl rejects the object, and it is not checked"
+    others = [str(key) for key in obj if key != field]
+    if similar := difflib.get_close_matches(field, others, 1, cutoff=0.7):
+        message += f"; correct the key {similar[0]!r}"
+    yield Finding("warning", index, _name(obj), field, Code.MISSING_TYPE, message)
 
 
 def _pod_errors(obj: Mapping[str, Any], server: Server) -> Iterator[custom_resources.Error]:
