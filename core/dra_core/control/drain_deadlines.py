@@ -1,4 +1,4 @@
-"""The Event with which the operator tells a pod of a drain's deadline, and which ``dra`` reads."""
+"""The Event and the status in which the operator tells of a drain's deadline, for ``dra``."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from typing import Final
 from dra_core import times
 
 EVENT: Final = "DeviceDrainDeadline"
+#: Part of the status of a maintenance whose deadline cannot make Kubernetes delete pods.
+KEEPS_BUDGETS: Final = "respect PodDisruptionBudgets, because"
 _NOTICE: Final = re.compile(r"DeviceMaintenance (\S+) evicts this pod at (\S+) unless")
 
 
@@ -22,6 +24,14 @@ def notice(maintenance: str, deadline: datetime, reason: str) -> str:
 
 def withdrawal(maintenance: str) -> str:
     return f"DeviceMaintenance {maintenance} no longer has a deadline for this pod"
+
+
+def without_deletions(deadline: datetime, cause: str, *, evicts: bool) -> str:
+    """Says what a deadline does if no pod may be deleted. ``evicts`` is ``spec.evict``."""
+    moment = times.text(deadline)
+    if evicts:
+        return f"evictions go on after {moment}, and still {KEEPS_BUDGETS} {cause}"
+    return f"evictions begin at {moment}, and {KEEPS_BUDGETS} {cause}"
 
 
 def read(message: str) -> tuple[str, str]:

@@ -13,7 +13,7 @@ from dra_core.control.job_retries import failure_after_eviction
 from dra_core.control.maintenance import ANY_DRAIN_TAINT
 from dra_core.errors import ApiError, ApiForbidden, ApiNotFound, listed
 from dra_core.model.devices import DeviceId
-from dra_core.model.reduced import ClaimInUse, Pod
+from dra_core.model.reduced import ClaimInUse, Controller, Pod
 from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON, reduced
 from dra_service.kube.snapshots import CORE, RESOURCES, list_objects
@@ -116,7 +116,7 @@ def losses(client: ApiClient, evicted: Users) -> Iterator[str]:
     if bare := [item for pod, item in evicted.pods.items() if not pod.controller]:
         yield f"no controller recreates these pods: {_names(bare)}"
     pods = list(evicted.pods.values())
-    yield from about_local_data(pods)
+    yield from about_pods(pods)
     for job, job_pods in _by_job(pods).items():
         try:
             text = _job_failure(client, job, job_pods)
@@ -126,9 +126,25 @@ def losses(client: ApiClient, evicted: Users) -> Iterator[str]:
             yield f"{text}; its pods: {_names(job_pods)}"
 
 
-def about_local_data(evicted_pods: Sequence[JSON]) -> Iterator[str]:
+def about_pods(evicted_pods: Sequence[JSON]) -> Iterator[str]:
+    """Yields the losses that the specs of the pods show."""
+    if pods := list(filter(_may_fail_its_run, evicted_pods)):
+        yield (
+            "these pods have restartPolicy: Never, so their controller may fail the whole run for "
+            f"good: {_names(pods)}"
+        )
     if pods := list(filter(_has_local_data, evicted_pods)):
         yield f"these pods lose the data in an emptyDir: {_names(pods)}"
+
+
+def _may_fail_its_run(pod: JSON) -> bool:
+    """Returns whether the pod runs once, for a controller whose rules for retries are unknown."""
+    owner = reduced.controller_of(pod)
+    return owner is not None and not _is_job(owner) and pod["spec"].get("restartPolicy") == "Never"
+
+
+def _is_job(owner: Controller) -> bool:
+    return owner.api_group == "batch" and owner.kind == "Job"
 
 
 def _has_local_data(pod: JSON) -> bool:
@@ -182,7 +198,7 @@ def _by_job(pods: Sequence[JSON]) -> dict[_Job, list[JSON]]:
     pods_by_job = defaultdict(list)
     for pod in pods:
         owner = reduced.controller_of(pod)
-        if owner and owner.api_group == "batch" and owner.kind == "Job":
+        if owner and _is_job(owner):
             pods_by_job[_Job(pod["metadata"]["namespace"], owner.name, owner.uid)].append(pod)
     return {job: pods_by_job[job] for job in sorted(pods_by_job)}
 

@@ -44,10 +44,10 @@ def forecast(client: ApiClient, devices: Collection[DeviceId], notice: Notice) -
 
 
 def loss_warnings(client: ApiClient, evicted: drained_pods.Users) -> list[str]:
-    """Returns the warnings about the data and the Jobs that would be lost with the pods."""
+    """Returns the warnings about the data and the runs that would be lost with the pods."""
     pods = list(evicted.pods.values())
-    local_data = (f"Warning: {text}." for text in drained_pods.about_local_data(pods))
-    return [*local_data, *drained_pods.about_jobs(client, pods)]
+    of_pods = (f"Warning: {text}." for text in drained_pods.about_pods(pods))
+    return [*of_pods, *drained_pods.about_jobs(client, pods)]
 
 
 def lines(snapshot: ClusterSnapshot, devices: Collection[DeviceId]) -> Iterator[str]:

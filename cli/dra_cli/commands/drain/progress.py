@@ -18,6 +18,8 @@ from typing import TYPE_CHECKING
 
 from dra_cli import terminal
 from dra_cli.commands.drain.names import Parts
+from dra_core import times
+from dra_core.control import drain_deadlines
 from dra_core.control.maintenance import (
     ASKED,
     DEVICES_MAX,
@@ -104,7 +106,7 @@ def _print_progress(
             # The API server is down, which says nothing about the operator.
             silent_since = now
         elif maintenances and all(statuses):
-            lines = _describe(statuses, parts)
+            lines = [*_describe(statuses, parts), *_deletions(maintenances)]
             terminal.lines(line for line in lines if line not in printed)
             printed = lines
             silent_since = now
@@ -136,6 +138,18 @@ def _describe(statuses: Sequence[JSON], parts: Parts) -> list[str]:
     untrue = {f"{PARTITIONS_LEFT} {item.driver}/{item.pool}/{item.device}" for item in named}
     details = (text for status in statuses for text in status["details"])
     return lines + [f"  {text}" for text in details if text not in untrue]
+
+
+def _deletions(maintenances: Sequence[Maintenance]) -> list[str]:
+    """Warns of each deadline that overrides budgets. Only the operator knows whether one does."""
+    lines = {}
+    for item in maintenances:
+        if item.deadline is None or item.status["phase"] == Phase.REFUSED.value:
+            continue
+        if not any(drain_deadlines.KEEPS_BUDGETS in text for text in item.status["details"]):
+            moment = times.text(item.deadline)
+            lines[f"  from {moment} on, pods may be deleted despite PodDisruptionBudgets"] = None
+    return list(lines)
 
 
 def _warn_of_silence(parts: Parts, maintenances: Sequence[Maintenance]) -> None:

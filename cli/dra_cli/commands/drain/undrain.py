@@ -292,16 +292,24 @@ def _finish(
     supplements = _supplements(remaining_holders, holdings)
     covered = {name for name in supplements if holdings.held[name].isdisjoint(wanted)}
     for name in sorted(remaining_holders - covered):
-        holder = holdings.maintenances[name]
-        if name in holdings.not_begun and not holder.policy:
-            terminal.notice(_advice_for_refused(name, wanted, holdings))
-            continue
-        advice = _advice_for_items(holder, wanted, selectors, holdings)
-        terminal.notice(advice or _advice_to_end(holder, wanted, remaining_holders, holdings))
+        terminal.notice(_about_holder(name, wanted, selectors, remaining_holders, holdings))
     for name in sorted(holdings.maintenances.keys() - remaining_holders):
         if held := holdings.kept_out_by([name]) & released:
             terminal.notice(_still_holds(holdings.maintenances[name], _listed(held)))
     return int(bool(remaining_holders))
+
+
+def _about_holder(
+    name: str, wanted: set[DeviceId], selectors: set[Selector], ending: set[str], holdings: Holdings
+) -> str:
+    """Says that a maintenance still holds devices, and how to return them if that is safe."""
+    holder = holdings.maintenances[name]
+    if holder.policy:
+        return _about_repair(holder, wanted, holdings)
+    if name in holdings.not_begun:
+        return _advice_for_refused(name, wanted, holdings)
+    advice = _advice_for_items(holder, wanted, selectors, holdings)
+    return advice or _advice_to_end(holder, wanted, ending, holdings)
 
 
 def _report_other_taints(devices: set[DeviceId], holdings: Holdings) -> None:
@@ -324,6 +332,16 @@ def _advice_for_refused(name: str, wanted: set[DeviceId], holdings: Holdings) ->
     return (
         f"DeviceMaintenance {name} is refused, and takes {devices} out of service once the cause "
         f"is gone; to cancel it as a whole, {_how_to_end(name, holdings)}"
+    )
+
+
+def _about_repair(holder: Maintenance, wanted: set[DeviceId], holdings: Holdings) -> str:
+    """Names the repair that holds a device. It advises no command, since the card may be broken."""
+    held = holdings.held[holder.name]
+    devices = _listed(held & wanted or held) or "the devices"
+    return (
+        f"a repair keeps the card out ({holder.reason}), so DeviceMaintenance {holder.name} still "
+        f"holds {devices}; the status of DeviceRepairPolicy {holder.policy} says what comes next"
     )
 
 
@@ -364,7 +382,7 @@ def _advice_for_items(
         or wanted & holdings.devices.drained([item])
         or wanted & holdings.released(holder.name, [item])
     ]
-    if holder.policy or len(items) in (0, len(holder.selectors)):
+    if len(items) in (0, len(holder.selectors)):
         return ""
     held = _listed(holdings.held[holder.name] & wanted) or "the devices"
     text = _still_holds(holder, held)
@@ -430,8 +448,6 @@ def _advice_to_end(
     held = holdings.held_by(related)
     also_released = held - wanted - holdings.kept_out_by(holdings.held.keys() - ending - related)
     what = _still_holds(holder, _listed(held & wanted or held) or "the devices")
-    if holder.policy:
-        what = f"a repair keeps the card out ({holder.reason})"
     command = _how_to_end(holder.name, holdings)
     if not also_released:
         return f"{what}; {command}"

@@ -581,7 +581,7 @@ def test_only_its_name_ends_a_repair(admin: Admin, selector: JSON, name: str) ->
     admin.api("POST", PATH, {**KIND, "metadata": metadata, "spec": spec})
     admin.dra("cordon", name)
     said = admin.dra("uncordon", name, status=1)
-    assert "a repair keeps the card out (Xid); run: dra undrain --name repair-a" in said
+    assert "a repair keeps the card out (Xid), so DeviceMaintenance repair-a still" in said
     assert [item["metadata"]["name"] for item in admin.api("GET", PATH)["items"]] == ["repair-a"]
     admin.dra("uncordon", "--name=repair-a")
 

@@ -44,11 +44,20 @@ def volume(**empty_dir):
 LOSSES = {
     "no controller": lambda _: {"owner": None},
     "a Job without retries": lambda lab: job(lab, retries=0),
+    "a TFJob": lambda _: {"owner": ("kubeflow.org/v1", "TFJob", "u"), "restartPolicy": "Never"},
+    "a Job of Volcano": lambda _: {
+        "owner": ("batch.volcano.sh/v1alpha1", "Job", "u"),
+        "restartPolicy": "Never",
+    },
     "an emptyDir on disk": lambda _: volume(sizeLimit="1Gi"),
 }
 HARMLESS = {
     "a ReplicaSet": lambda _: {},
-    "a Job with retries": lambda lab: job(lab, retries=1),
+    "a Job with retries": lambda lab: job(lab, retries=1) | {"restartPolicy": "Never"},
+    "a TFJob that restarts": lambda _: {
+        "owner": ("kubeflow.org/v1", "TFJob", "u"),
+        "restartPolicy": "OnFailure",
+    },
     "an emptyDir in memory": lambda _: volume(medium="Memory"),
 }
 
@@ -215,3 +224,11 @@ def test_a_timeout_of_zero_is_no_limit(lab, monkeypatch):
 def test_a_deadline_of_zero_is_refused(lab):
     assert lab.dra("drain b0 --deadline=0").status == 2
     assert not has_begun(lab)
+
+
+def test_the_preview_warns_of_a_run_that_may_fail(lab):
+    lab.add_pod("worker", "b0-r0", **LOSSES["a TFJob"](lab))
+    assert (
+        "may fail the whole run for good: default/worker"
+        in lab.run("drain b0 --dry-run=client").out
+    )

@@ -7,6 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from dra_core.errors import ApiForbidden, ApiUnavailable
+from dra_core.model.reduced import PodClaim
 from dra_operator.process.interfaces import EvictionRefused
 from dra_testing.operator.drain_simulation import Operator, Server
 
@@ -153,7 +154,7 @@ def test_the_rule_of_a_deadline_needs_the_right_and_goes_with_the_pods_or_the_de
     operator.missing_rights = "may not delete pods"
     operator.run(10)
     assert not server.tainted("NoExecute")
-    assert "the deadline is not enforced" in status(server)["details"][0]
+    assert "still respect PodDisruptionBudgets" in status(server)["details"][0]
     operator.missing_rights = ""
     operator.run(10)
     assert server.tainted("NoExecute") == {"gpu-0", "gpu-1"}
@@ -176,3 +177,11 @@ def test_the_rule_of_a_namesake_goes_once_it_is_replaced_and_that_of_a_stranger_
     assert len(server.rules) == 3
     operator.run(2)
     assert server.rules.keys() == {own, "strangers"}
+
+
+def test_a_claim_that_its_pod_does_not_name_is_reported_with_that_pod():
+    server, _ = draining(1)
+    server.pods["gpu-0-0"] = replace(server.pods["gpu-0-0"], claims=(PodClaim("composed"),))
+    Operator(server).run(10)
+    (detail,) = status(server)["details"]
+    assert "still reserved for pod ns/gpu-0-0" in detail
