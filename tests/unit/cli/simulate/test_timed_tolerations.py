@@ -6,6 +6,7 @@ from dra_testing.objects import builders
 from dra_testing.objects.builders import request
 from dra_testing.objects.small_clusters import node, pod, running, template, workload
 from dra_testing.programs.command_line import dra, write
+from testcluster.repository import MANIFESTS
 
 HOT = builders.taint("example.com/hot", timeAdded="2020-01-01T00:00:00Z")
 BROKEN = {"taints": [HOT]}
@@ -113,3 +114,15 @@ def test_a_new_rule_evicts_a_pod_whose_toleration_ends(tmp_path, toleration, sta
     done = dra("simulate", "-f", cluster, "-f", write(tmp_path / "r", rule))
     assert done.status == status
     assert ("loses its place" in done.out) is bool(status)
+
+
+@pytest.mark.parametrize(("rules", "is_evicted"), [(["rule"], True), (["rule", "keep-off"], False)])
+def test_the_rule_of_the_example_keeps_a_new_pod_off(tmp_path, rules, is_evicted):
+    folder = MANIFESTS / "examples" / "tolerations"
+    gpus = ({"attributes": {"index": {"int": number}}} for number in range(3))
+    files = [write(tmp_path / "c", *node("n1", *gpus)), folder / "example.yaml"]
+    files += (folder / f"{name}.yaml" for name in rules)
+    done = dra("simulate", *(f"--filename={file}" for file in files))
+    (verdict,) = (row for row in done.rows if row.startswith("pod default/patient"))
+    assert ("would be evicted" in verdict) is is_evicted
+    assert ("would not run" in verdict) is not is_evicted
