@@ -8,6 +8,7 @@ import pytest
 from dra_core.model.taints import UNPREPARE_FAILED_KEY
 from dra_testing.driver.node_folders import VENDOR_PROGRAM
 from dra_testing.driver.slice_watcher import driver_kubeconfig, slices_of
+from dra_testing.e2e import advice as pages
 from dra_testing.e2e.namespace import Namespace
 from dra_testing.objects.builders import device_class, request, template
 from dra_testing.objects.pods import sleeping_pod
@@ -107,6 +108,42 @@ def test_the_next_pod_never_sees_the_data_of_a_failed_wipe(
         assert pods.sh("second", "a", "ls /memory").strip() == ""
         assert pods.sh("neighbour", "a", "cat /memory/data").strip() == "secret"
         cluster_node.kubectl("-n", pods.name, "delete", "pods", "--all", "--timeout=60s")
+
+
+def test_the_runbook_frees_a_node_whose_wipe_always_hangs(cluster_node, pods, run_driver, tmp_path):
+    def node_events():
+        script = pages.scripts("operate/runbooks.md", "DeviceDriverCallHung")[0]
+        return pages.shell(cluster_node, script.splitlines()[1], NODE=cluster_node.node.name)
+
+    def wait_for_hang(count):
+        wait_for("the Event", lambda: node_events().count("ClaimCallHung") == count, pages.TIMEOUT)
+
+    with run_driver("first", "--claim-timeout=5"):
+        create(pods, "dead", "board-0")
+        pods.running("dead", timeout=90.0)
+        pods.sh("dead", "a", "echo secret >/memory/data")
+        uid = pods.get("resourceclaims")["items"][0]["metadata"]["uid"]
+        (tmp_path / "board-0.hangs").touch()
+        cluster_node.kubectl("-n", pods.name, "delete", "pod", "dead", "--wait=false")
+        wait_for_hang(1)
+        create(pods, "waiting", "board-1")
+        reason = f"behind the driver's unprepare of the claim with UID {uid}"
+        wait_for("the reason", lambda: reason in str(pods.get("events")), pages.TIMEOUT)
+    with run_driver("second", "--claim-timeout=5"):
+        wait_for_hang(2)
+
+    with run_driver("third", "--claim-timeout=5"):
+        pods.running("waiting", timeout=pages.TIMEOUT)
+        assert UNPREPARE_FAILED_KEY in str(slices_of(cluster_node, NAME))
+        assert "deletionTimestamp" in pods.get("pod", "dead")["metadata"]
+        (tmp_path / "board-0.hangs").unlink()
+        command = next(line for line in node_events().splitlines() if f"--unprepare {uid}" in line)
+
+        assert dra(*shlex.split(command.partition("pod: dra ")[2])).status == 0
+
+        assert not (tmp_path / "board-0/data").exists()
+        wait_for("no taint", lambda: UNPREPARE_FAILED_KEY not in str(slices_of(cluster_node, NAME)))
+        cluster_node.kubectl("-n", pods.name, "delete", "pods", "--all", "--timeout=150s")
 
 
 def test_a_claim_of_0_12_0_keeps_its_board_and_its_mounts(cluster_node, pods, run_driver, tmp_path):

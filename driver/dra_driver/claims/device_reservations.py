@@ -94,17 +94,26 @@ class DeviceReservations:
         whether the driver has reported its devices.
         """
         with self._lock:
-            existing = self._reservations.get(uid)
-            if existing is None:
-                self._check_unknown(uid, reservation)
-            new_uses = [
-                use
-                for use in self._uses(reservation)
-                if not (existing and existing.has(use.result.device_id))
-            ]
-            self._check(uid, reservation, new_uses, discovered=discovered)
+            is_new = uid not in self._reservations
+            self._check_free(uid, reservation, discovered=discovered)
             self._set(uid, reservation)
-            return existing is None
+            return is_new
+
+    def check_free(self, uid: ClaimUID, reservation: Reservation, *, discovered: bool) -> None:
+        """Raises DeviceInUse if :meth:`reserve` would."""
+        with self._lock:
+            self._check_free(uid, reservation, discovered=discovered)
+
+    def _check_free(self, uid: ClaimUID, reservation: Reservation, *, discovered: bool) -> None:
+        existing = self._reservations.get(uid)
+        if existing is None:
+            self._check_unknown(uid, reservation)
+        new_uses = [
+            use
+            for use in self._uses(reservation)
+            if not (existing and existing.has(use.result.device_id))
+        ]
+        self._check(uid, reservation, new_uses, discovered=discovered)
 
     def check(self, uid: ClaimUID, *, discovered: bool) -> None:
         """Raises DeviceInUse if other claims use the hardware that this one has reserved."""

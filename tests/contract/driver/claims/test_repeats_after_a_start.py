@@ -134,7 +134,9 @@ def test_new_pods_wait_for_one_repeat(node):
     kubelet = node.harness.kubelet()
     new = [node.claim("plain-0"), node.claim("plain-1")]
     with kubelet.preparing(new[0]), kubelet.preparing(new[1]):
-        driver.wait_for("claim operation waits", count=2)
+        wait_for(
+            "both wait", lambda: str(driver.events("claim operation waits")).count("turn") == 2
+        )
         assert node.harness.calls() == [running]
         open_barrier(barriers[running])
         expected = {f"prepare {claim.uid}" for claim in new}

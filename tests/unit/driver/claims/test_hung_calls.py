@@ -72,6 +72,13 @@ def test_a_call_behind_a_waiting_call_of_its_claim_learns_the_same(serial):
     assert "the claim with UID dead" in serial.begin("unprepare", "next", timeout=BRIEF).error()
 
 
+def test_a_conflict_is_reported_without_waiting_for_a_turn(serial):
+    hang(serial)
+    serial.server.allocate("unlucky", "gpu-0")
+
+    until(lambda: "is in use" in serial.begin("prepare", "unlucky").error())
+
+
 def test_only_the_call_that_hangs_gets_an_event(serial):
     hang(serial)
     wait_behind(serial, "next")
