@@ -10,7 +10,7 @@ from typing import Any, Final
 from dra_core.errors import InvalidObject
 from dra_core.model.devices import DeviceId
 from dra_core.model.nodes import NodeSelector
-from dra_core.model.objects import Condition, Metadata, empty_map
+from dra_core.model.objects import Condition, Metadata, Strings, empty_map
 from dra_core.model.requests import ClaimSpec, DeviceConfiguration
 from dra_core.model.taints import DeviceToleration
 from dra_core.names import ClaimUID, DeviceName, DriverName, PoolName
@@ -111,7 +111,7 @@ class NetworkData:
     #: The name of the interface, such as ``net1``.
     interface_name: str = ""
     #: The interface's IP addresses, each with a prefix length, such as ``10.9.8.7/24``.
-    ips: tuple[str, ...] = ()
+    ips: Strings = ()
     #: The interface's MAC address.
     hardware_address: str = ""
     unknown: Mapping[str, Any] = empty_map()

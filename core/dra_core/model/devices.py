@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from dra_core import semver
 from dra_core.model.nodes import NodeSelector
-from dra_core.model.objects import empty_map
+from dra_core.model.objects import Strings, empty_map
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import DeviceName, DriverName, PoolName
 from dra_core.quantity import Quantity
@@ -73,13 +73,17 @@ class RawAttribute:
 
 Scalar = str | int | bool | Version
 #: The value of an attribute: one of the API's ``string``, ``int``, ``bool``, ``version``, or a
-#: tuple of values of one type for ``strings``, ``ints``, ``bools``, ``versions``.
+#: list of values of one type for ``strings``, ``ints``, ``bools``, ``versions``.
 AttributeValue = (
     Scalar
     | tuple[str, ...]
     | tuple[int, ...]
     | tuple[bool, ...]
     | tuple[Version, ...]
+    | list[str]
+    | list[int]
+    | list[bool]
+    | list[Version]
     | RawAttribute
 )
 
@@ -108,7 +112,7 @@ class RequestPolicy:
     #: The amount that a request gets if it does not specify one.
     default: Quantity | None = None
     #: The allowed amounts, in ascending order. A request is rounded up to the next one.
-    valid_values: tuple[Quantity, ...] = ()
+    valid_values: Sequence[Quantity] = ()
     #: The allowed range. A request is rounded up to the minimum, or to the next step.
     valid_range: RequestRange | None = None
     unknown: Mapping[str, Any] = empty_map()
@@ -158,7 +162,7 @@ class CounterConsumption:
     counters: Mapping[str, Counter] = empty_map()
     #: The groups that the device belongs to. Devices can consume from the set at the same time only
     #: if they have a group in common.
-    compatibility_groups: tuple[str, ...] = ()
+    compatibility_groups: Strings = ()
     unknown: Mapping[str, Any] = empty_map()
 
 
@@ -229,7 +233,7 @@ class Device:
     capacity: Mapping[str, Capacity] = empty_map()
     #: The amounts that the device, such as a partition, consumes from the pool's
     #: ``shared_counters``.
-    consumes_counters: tuple[CounterConsumption, ...] = ()
+    consumes_counters: Sequence[CounterConsumption] = ()
     #: The only node that can use the device. Set it only in a pool with ``Nodes.EACH_DEVICE``.
     node_name: str | None = None
     #: The nodes that can use the device, as an alternative to ``node_name``.
@@ -237,13 +241,13 @@ class Device:
     #: Whether all nodes can use the device, as an alternative to ``node_name``.
     all_nodes: bool | None = None
     #: The device's taints, which keep away or evict pods whose claims do not tolerate them.
-    taints: tuple[DeviceTaint, ...] = ()
+    taints: Sequence[DeviceTaint] = ()
     #: Whether an allocation is limited to the node that the scheduler has chosen.
     binds_to_node: bool | None = None
     #: The conditions, at most 4, that must be True in the claim before its pod is bound to a node.
-    binding_conditions: tuple[str, ...] = ()
+    binding_conditions: Strings = ()
     #: The conditions, at most 4, that make the scheduler abandon the allocation if one is True.
-    binding_failure_conditions: tuple[str, ...] = ()
+    binding_failure_conditions: Strings = ()
     #: Whether several requests can share the device until its capacity is used up. By default, a
     #: device is allocated exclusively.
     allow_multiple_allocations: bool | None = None

@@ -17,6 +17,8 @@ from dra_core.model.devices import Capacity, Counter
 from dra_core.quantity import Quantity
 
 _HOW: Final = {"str": "str(…)", "tuple": "(…,), with a comma"}
+#: All are checked as tuples are. A string would pass for a Sequence.
+_SEQUENCES: Final[Mapping[object, type]] = {Sequence: tuple, list: tuple}
 #: What makes each type of amount from its text.
 _CONSTRUCTORS: Final = {"Capacity": "Capacity.of", "Counter": "Counter.of", "Quantity": "Quantity"}
 
@@ -57,16 +59,19 @@ def conversion_hint(value: object, type_name: str) -> str:
 def _problems(value: Any, kind: Any, path: str) -> Iterator[str]:
     kind = getattr(kind, "__supertype__", kind)  # of a NewType
     origin, arguments = typing.get_origin(kind), typing.get_args(kind)
+    origin = _SEQUENCES.get(origin, origin)
     if origin in (types.UnionType, typing.Union):
         found = [next(_problems(value, member, path), "") for member in arguments]
         yield from found[:1] if all(found) else ()
-    elif origin in (tuple, Sequence) and isinstance(value, tuple | list):
+    elif origin is tuple and isinstance(value, tuple | list):
         for index, item in enumerate(value):
             yield from _problems(item, arguments[0], f"{path}[{index}]")
     elif origin is Mapping and isinstance(value, Mapping):
         for key, item in value.items():
             yield from _problems(key, arguments[0], f"a key of {path}")
             yield from _problems(item, arguments[1], f"{path}[{key!r}]")
+    elif origin is typing.Literal:  # the validation of each field knows its values
+        yield from _problems(value, str, path)
     elif kind is not Any and not isinstance(value, origin or kind):
         name = (origin or kind).__name__
         how = conversion_hint(value, name)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Literal
 
-from dra_core.model.objects import empty_map
+from dra_core.model.objects import Strings, empty_map
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,10 +16,10 @@ class NodeSelectorRequirement:
     #: The name of the label, or ``metadata.name`` as a field.
     key: str
     #: The operator: In, NotIn, Exists, DoesNotExist, Gt or Lt.
-    operator: str
+    operator: Literal["In", "NotIn", "Exists", "DoesNotExist", "Gt", "Lt"]
     #: The values to compare with. In and NotIn need at least one, Gt and Lt need exactly one
     #: integer, and the other operators take none.
-    values: tuple[str, ...] = ()
+    values: Strings = ()
     unknown: Mapping[str, Any] = empty_map()
 
 
@@ -28,9 +28,9 @@ class NodeSelectorTerm:
     """A term of a NodeSelector. A node matches the term if it meets all requirements."""
 
     #: Requirements for the node's labels.
-    match_expressions: tuple[NodeSelectorRequirement, ...] = ()
+    match_expressions: Sequence[NodeSelectorRequirement] = ()
     #: Requirements for the node's name.
-    match_fields: tuple[NodeSelectorRequirement, ...] = ()
+    match_fields: Sequence[NodeSelectorRequirement] = ()
     unknown: Mapping[str, Any] = empty_map()
 
 
@@ -39,5 +39,5 @@ class NodeSelector:
     """Selects the nodes that match at least one term. In a ResourceSlice it must have one term."""
 
     #: The alternative terms, which the API calls ``nodeSelectorTerms``.
-    terms: tuple[NodeSelectorTerm, ...]
+    terms: Sequence[NodeSelectorTerm]
     unknown: Mapping[str, Any] = empty_map()

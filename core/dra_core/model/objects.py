@@ -10,6 +10,8 @@ from typing import Any
 
 #: The default of every field that holds a map: one shared object that cannot be changed.
 EMPTY: Mapping[str, Any] = MappingProxyType({})
+#: For fields that drivers set. ``Sequence[str]`` would also admit a single string.
+Strings = tuple[str, ...] | list[str]
 
 
 def empty_map() -> Any:

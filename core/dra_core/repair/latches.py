@@ -14,7 +14,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import Any, Final, Self
+from typing import Any, Final, Self, cast
 
 from dra_core import times
 from dra_core.control import maintenance
@@ -174,7 +174,7 @@ def wiped_taints(data: Mapping[str, Any]) -> list[DeviceTaint]:
     try:
         rows = json.loads(data["metadata"]["annotations"][_TAINTS])
         return [
-            DeviceTaint(str(key), str(effect), str(value), times.parse(added))
+            DeviceTaint(str(key), cast("Any", str(effect)), str(value), times.parse(added))
             for key, effect, value, added in rows
         ]
     except (KeyError, TypeError, ValueError, RecursionError):

@@ -158,10 +158,10 @@ def slice_to_json(
         node_selector=nodes if isinstance(nodes, NodeSelector) else None,
         all_nodes=True if nodes is Nodes.ALL else None,
         per_device_node_selection=True if nodes is Nodes.EACH_DEVICE else None,
-        devices=published.devices,
-        shared_counters=published.shared_counters,
+        devices=tuple(published.devices),
+        shared_counters=tuple(published.shared_counters),
         partition_type_attribute=published.partition_type_attribute,
-        skip_node_operations=published.skip_node_operations,
+        skip_node_operations=tuple(published.skip_node_operations),
     )
     owners = {} if owner is None else {"ownerReferences": [dict(owner)]}
     return write(ResourceSlice(Metadata(name=published.name, unknown=owners), spec))

@@ -353,7 +353,7 @@ def items(value: AttributeValue | None, minor: int) -> Values:
     """
     if value is None or isinstance(value, RawAttribute):
         return frozenset()
-    scalars: tuple[Scalar, ...] = value if isinstance(value, tuple) else (value,)
+    scalars: Sequence[Scalar] = value if isinstance(value, (tuple, list)) else (value,)
     if behaviours.CONSTRAINTS_IGNORE_BUILD_METADATA.applies_to(minor):
         scalars = tuple(map(_without_build, scalars))
     return frozenset((type(scalar), scalar) for scalar in scalars)

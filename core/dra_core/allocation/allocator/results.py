@@ -39,8 +39,10 @@ def _result(choice: Choice, share_id: Callable[[], object]) -> AllocationResult:
         *published.id,
         admin_access=option.request.admin_access or None,
         tolerations=option.request.tolerations,
-        binding_conditions=device.binding_conditions,
-        binding_failure_conditions=device.binding_failure_conditions if features.binding else (),
+        binding_conditions=tuple(device.binding_conditions),
+        binding_failure_conditions=tuple(device.binding_failure_conditions)
+        if features.binding
+        else (),
         skip_node_operations=published.slice.skip_node_operations if features.experimental else (),
         share_id=str(share_id()) if shared else None,
         consumed_capacity=option.consumption(published) if shared else {},

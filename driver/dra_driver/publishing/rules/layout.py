@@ -10,6 +10,7 @@ gets fewer devices, to stay below the object size limit of etcd.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from dra_core.model.devices import Device, is_advanced
@@ -22,8 +23,8 @@ from dra_core.model.slices import (
     PublishedSlice,
 )
 
-Devices = tuple[Device, ...]
-Counters = tuple[CounterSet, ...]
+Devices = Sequence[Device]
+Counters = Sequence[CounterSet]
 #: Bytes of node selectors in a slice. etcd stores no object above 1.5 MiB.
 _SELECTOR_BYTES = 2**19
 
