@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, Literal
+from typing import Final, Literal, cast
 
 from dra_driver import api
 from dra_driver.profiles import simulation
@@ -27,8 +27,16 @@ class CpuSettings:
     variables: simulation.Variables
 
     @classmethod
-    def parse(cls, options: Mapping[str, str]) -> CpuSettings:
-        return cls(**simulation.values(OPTIONS, options))
+    def read(cls, context: api.Context) -> CpuSettings:
+        return cls(
+            topology=context.option(TOPOLOGY),
+            sysfs=context.option(SYSFS),
+            devices=context.option(DEVICES),
+            capacity=context.option(CAPACITY),
+            multiplier=context.option(MULTIPLIER),
+            pcie=context.option(PCIE),
+            variables=context.option(simulation.VARIABLES),
+        )
 
 
 def _topology(text: str) -> list[api.NumaNode]:
@@ -54,39 +62,45 @@ def _folder(text: str) -> Path:
     return path
 
 
-def _devices(text: str) -> str:
+def _devices(text: str) -> Literal["numa", "cpu"]:
     if text not in ("numa", "cpu"):
         raise ValueError("expected numa or cpu")
-    return text
+    return cast("Literal['numa', 'cpu']", text)
 
 
+TOPOLOGY: Final = api.Option(
+    "topology",
+    "",
+    "Simulate NUMA nodes and their CPUs, such as 2x8. By default, the real CPUs are published.",
+    _topology,
+)
+SYSFS: Final = api.Option("sysfs", "/sys", "Read sysfs from this directory.", _folder)
+DEVICES: Final = api.Option(
+    "devices",
+    "numa",
+    "With 'numa', each NUMA node is a device. With 'cpu', each CPU is a device cpu-N, and "
+    "claims request a count.",
+    _devices,
+)
+CAPACITY: Final = api.Option("capacity", "cpus", "Give the capacity of a NUMA node this name.")
+MULTIPLIER: Final = api.Option(
+    "multiplier",
+    "1",
+    "Count each CPU as this much of the node's allocatable cpu.",
+    api.Quantity.parse,
+)
+PCIE: Final = api.Option(
+    "pcie",
+    "no",
+    "Publish the attribute pcieRoot, as a list if a NUMA node has several roots.",
+    api.parse_bool,
+)
 OPTIONS: Final = (
-    api.Option(
-        "topology",
-        "",
-        "Simulate NUMA nodes and their CPUs, such as 2x8. By default, the real CPUs are published.",
-        _topology,
-    ),
-    api.Option("sysfs", "/sys", "Read sysfs from this directory.", _folder),
-    api.Option(
-        "devices",
-        "numa",
-        "With 'numa', each NUMA node is a device. With 'cpu', each CPU is a device cpu-N, and "
-        "claims request a count.",
-        _devices,
-    ),
-    api.Option("capacity", "cpus", "Give the capacity of a NUMA node this name."),
-    api.Option(
-        "multiplier",
-        "1",
-        "Count each CPU as this much of the node's allocatable cpu.",
-        api.Quantity.parse,
-    ),
-    api.Option(
-        "pcie",
-        "no",
-        "Publish the attribute pcieRoot, as a list if a NUMA node has several roots.",
-        simulation.yes,
-    ),
+    TOPOLOGY,
+    SYSFS,
+    DEVICES,
+    CAPACITY,
+    MULTIPLIER,
+    PCIE,
     simulation.VARIABLES,
 )

@@ -25,6 +25,21 @@ def _zones(text: str) -> tuple[str, ...]:
     return zones
 
 
+_COUNT: Final = api.Option(
+    "count",
+    "8",
+    f"Simulate this many ports in each pool, from 0 to {_COUNT_MAX}.",
+    simulation.number(_COUNT_MAX),
+)
+_ZONES: Final = api.Option(
+    "zones",
+    "",
+    f"Publish a pool for each of these comma-separated values of {_ZONE}. By default, one "
+    "pool serves all nodes.",
+    _zones,
+)
+
+
 class PortsProfile:
     """Publishes simulated ports in the pool ``network``, or in one pool for each zone."""
 
@@ -32,19 +47,8 @@ class PortsProfile:
     DRIVER_NAME: ClassVar[str] = "ports.example.com"
     SERIALIZE_CALLS: ClassVar[bool] = False
     OPTIONS: ClassVar[Sequence[api.Option]] = (
-        api.Option(
-            "count",
-            "8",
-            f"Simulate this many ports in each pool, from 0 to {_COUNT_MAX}.",
-            simulation.number(_COUNT_MAX),
-        ),
-        api.Option(
-            "zones",
-            "",
-            f"Publish a pool for each of these comma-separated values of {_ZONE}. By default, one "
-            "pool serves all nodes.",
-            _zones,
-        ),
+        _COUNT,
+        _ZONES,
     )
 
     def __init__(self, context: api.Context) -> None:
@@ -54,12 +58,11 @@ class PortsProfile:
         """Returns the ports if this instance runs with ``--no-node``, and otherwise nothing."""
         if self._context.node is not None:
             return []
-        options = self._context.options()
         ports = tuple(
             api.Device(api.DeviceName(f"port-{n}"), {"index": n})
-            for n in range(int(options["count"]))
+            for n in range(self._context.option(_COUNT))
         )
-        zones = _zones(options["zones"])
+        zones = self._context.option(_ZONES)
         if not zones:
             return [api.Pool(api.PoolName("network"), ports, nodes=api.Nodes.ALL)]
         return [

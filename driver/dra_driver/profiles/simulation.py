@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, Final, Literal
+from typing import Final, Literal, cast
 
 from dra_driver import api
 
@@ -14,13 +14,6 @@ PCIE_ROOT: Final = "resource.kubernetes.io/pcieRoot"
 
 #: The option ``variables``.
 Variables = Literal["default", "example-driver"]
-
-
-def values(declared: Sequence[api.Option], options: Mapping[str, str]) -> dict[str, Any]:
-    """Returns the parsed value of each option, by its name with underscores for hyphens."""
-    return {
-        option.name.replace("-", "_"): option.check(options[option.name]) for option in declared
-    }
 
 
 def number(maximum: int) -> Callable[[str], int]:
@@ -34,19 +27,10 @@ def number(maximum: int) -> Callable[[str], int]:
     return read
 
 
-def yes(text: str) -> bool:
-    """Parses a yes-or-no option."""
-    if text.lower() in ("yes", "true", "on"):
-        return True
-    if text.lower() in ("no", "false", "off"):
-        return False
-    raise ValueError("expected yes or no")
-
-
-def _variables(text: str) -> str:
+def _variables(text: str) -> Variables:
     if text not in ("default", "example-driver"):
         raise ValueError("expected default or example-driver")
-    return text
+    return cast("Variables", text)
 
 
 NUMA: Final = api.Option(
@@ -56,7 +40,9 @@ NUMA: Final = api.Option(
     "and pcieRoot.",
     number(16),
 )
-METADATA: Final = api.Option("metadata", "no", "Give containers a device metadata file.", yes)
+METADATA: Final = api.Option(
+    "metadata", "no", "Give containers a device metadata file.", api.parse_bool
+)
 VARIABLES: Final = api.Option(
     "variables",
     "default",
@@ -97,7 +83,7 @@ def claim_variables(
         "KUBERNETES_NODE_NAME": context.node_name,
         "DRA_RESOURCE_DRIVER_NAME": context.driver_name,
         "DRA_ADMIN_ACCESS": str(has_admin_access).lower(),
-        f"{prefix}_DEVICE_{device}_RESOURCE_CLAIM": claim.reference.uid,
+        f"{prefix}_DEVICE_{device}_RESOURCE_CLAIM": claim.uid,
     }
 
 

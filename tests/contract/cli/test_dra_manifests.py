@@ -30,7 +30,7 @@ def test_the_commands_of_the_manual_find_their_files_in_the_folder(tmp_path, mon
     folder = tmp_path / "dragoman"
     assert content(folder / "manifests") == content(REPOSITORY / "manifests")
     assert not list(folder.rglob("__pycache__"))
-    assert (folder / "driver/dra_driver/profiles/gpu.py").is_file()
+    assert (folder / "driver/dra_driver/profiles/gpu/driver.py").is_file()
     targets = ("kind-up", "kind-demo", "install", "wheels", "image", "demo")
     planned = subprocess.run(
         ["make", "--dry-run", *targets], cwd=folder, capture_output=True, text=True, check=False

@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 
 from dra_driver import api
 from dra_driver.claims.metadata_directory import MetadataDirectory
-from dra_driver.profiles.gpu_containers import write_description
+from dra_driver.profiles.gpu.containers import write_description
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs extended attributes")
 

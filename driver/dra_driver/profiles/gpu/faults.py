@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from dra_driver import api
-from dra_driver.profiles.gpu_settings import FAULTS_DIR, GpuSettings
+from dra_driver.profiles.gpu.settings import FAULTS_DIR, GpuSettings
 
 _FAILED: Final = api.DeviceTaint("gpu.example.com/failed", "NoExecute")
 

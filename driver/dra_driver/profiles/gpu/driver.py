@@ -14,10 +14,10 @@ from collections.abc import Mapping, Sequence
 from typing import ClassVar, Final
 
 from dra_driver import api
-from dra_driver.profiles import gpu_containers, gpu_faults, gpu_settings
-from dra_driver.profiles.gpu_config import GpuConfig
-from dra_driver.profiles.gpu_devices import Gpus
-from dra_driver.profiles.gpu_settings import GpuSettings
+from dra_driver.profiles.gpu import containers, faults, settings
+from dra_driver.profiles.gpu.config import GpuConfig
+from dra_driver.profiles.gpu.devices import Gpus
+from dra_driver.profiles.gpu.settings import GpuSettings
 
 #: Major number of the device files. Linux reserves 120 for local and experimental use
 #: (admin-guide/devices.txt), and container runtimes do not allow access to it by default.
@@ -31,7 +31,7 @@ class GpuProfile:
     DRIVER_NAME: ClassVar[str] = "gpu.example.com"
     SERIALIZE_CALLS: ClassVar[bool] = False
     #: The settings that an administrator gives the driver.
-    OPTIONS: ClassVar[Sequence[api.Option]] = gpu_settings.OPTIONS
+    OPTIONS: ClassVar[Sequence[api.Option]] = settings.OPTIONS
     #: The parameters that a claim or a DeviceClass can set for its devices.
     CONFIG: ClassVar[type] = GpuConfig
 
@@ -41,7 +41,7 @@ class GpuProfile:
 
     def _discover(self) -> Gpus:
         """Returns the node's GPUs, simulated from the options. A real driver asks its hardware."""
-        return Gpus(self._context.node_name, GpuSettings.parse(self._context.options()))
+        return Gpus(self._context.node_name, GpuSettings.read(self._context))
 
     def pools(self) -> Sequence[api.Pool]:
         """Returns all of the node's devices. The framework updates the ResourceSlices to match."""
@@ -62,7 +62,7 @@ class GpuProfile:
                 # The scheduler binds a pod only after a controller has set these conditions.
                 binding_conditions=gpus.settings.binding_conditions,
                 binding_failure_conditions=gpus.settings.binding_failure_conditions,
-                taints=gpu_faults.taints(gpu.index, gpus.settings),
+                taints=faults.taints(gpu.index, gpus.settings),
             )
             for gpu in gpus.all()
         )
@@ -79,9 +79,9 @@ class GpuProfile:
         prepared = []
         for result in results:
             gpu = gpus.find(result)  # raises if the GPU has gone since it was allocated
-            description = gpu_containers.write_description(self._context.plugin_dir, gpu)
+            description = containers.write_description(self._context.plugin_dir, gpu)
             edits = api.ContainerEdits(
-                env=gpu_containers.variables(self._context, gpus.settings, claim, result, results),
+                env=containers.variables(self._context, gpus.settings, claim, result, results),
                 # The runtime creates the device file in the container, and allows access to it.
                 device_nodes=(api.DeviceNode(gpu.device_file, "c", _MAJOR, gpu.minor),),
                 mounts=(api.Mount(str(description), f"/run/sim-gpu/gpu-{gpu.index}.json"),),
@@ -104,7 +104,7 @@ class GpuProfile:
         The framework taints failed devices, and tells the kubelet, which updates the pods' status.
         """
         gpus = self._gpus
-        states = gpu_faults.health(self._context.plugin_dir, gpus.settings)
+        states = faults.health(self._context.plugin_dir, gpus.settings)
         # A GPU fails with all its partitions. The empty suffix covers a claim that was allocated
         # before the GPU was partitioned.
         suffixes = {"", *gpus.parts}

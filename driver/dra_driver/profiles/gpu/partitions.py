@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from dra_driver import api
-from dra_driver.profiles.gpu_settings import GpuSettings
+from dra_driver.profiles.gpu.settings import GpuSettings
 
 #: The steps in which claims share a capacity.
 _UNITS: Final = {"memory": api.Quantity("1Gi"), "compute": api.Quantity(1)}

@@ -9,9 +9,10 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from dra_driver import api
-from dra_driver.profiles import gpu_partitions, simulation
-from dra_driver.profiles.gpu_partitions import Part
-from dra_driver.profiles.gpu_settings import COUNT_MAX, GpuSettings
+from dra_driver.profiles import simulation
+from dra_driver.profiles.gpu import partitions
+from dra_driver.profiles.gpu.partitions import Part
+from dra_driver.profiles.gpu.settings import COUNT_MAX, GpuSettings
 
 _NAME: Final = re.compile(r"gpu-(?P<index>[0-9]+)(?P<suffix>-full|-partition-[0-9]{1,2})?")
 
@@ -55,7 +56,7 @@ class Gpus:
     def __init__(self, node: str, settings: GpuSettings) -> None:
         self.node = node
         self.settings = settings
-        self.parts = gpu_partitions.parts(settings)
+        self.parts = partitions.parts(settings)
         self.overhead: dict[str, api.NodeAllocatable] = {}
         for resource in {**settings.pod_overhead, **settings.container_overhead}:
             per_pod = settings.pod_overhead.get(resource)
@@ -69,7 +70,7 @@ class Gpus:
                 yield self._gpu(index, suffix)
 
     def counter_sets(self) -> tuple[api.CounterSet, ...]:
-        return gpu_partitions.counter_sets(self.settings)
+        return partitions.counter_sets(self.settings)
 
     def find(self, result: api.AllocationResult) -> Gpu:
         """Returns the allocated device. Raises UnknownDevice if the node no longer has it."""

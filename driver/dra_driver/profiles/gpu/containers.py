@@ -9,9 +9,9 @@ from pathlib import Path
 
 from dra_driver import api
 from dra_driver.profiles import simulation
-from dra_driver.profiles.gpu_config import GpuConfig, Sharing
-from dra_driver.profiles.gpu_devices import Gpu
-from dra_driver.profiles.gpu_settings import GpuSettings
+from dra_driver.profiles.gpu.config import GpuConfig, Sharing
+from dra_driver.profiles.gpu.devices import Gpu
+from dra_driver.profiles.gpu.settings import GpuSettings
 
 
 def variables(
