@@ -10,15 +10,17 @@ ARG PIP_INDEX_URL=${PIP_INDEX_URL:-}
 ENV PIP_PYTHON=/opt/dependencies/bin/python3 PIP_FIND_LINKS=/requirements/wheels \
     PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 COPY dragoman/requirements/ /requirements/
+# Ask the index only if the downloaded wheels are not enough, since a builder may have no network.
+RUN echo 'python3 -m pip install --quiet --no-index "$@" 2>/dev/null || python3 -m pip install --quiet "$@"' >/pip-install
 RUN python3 -m venv --without-pip /opt/dependencies \
-    && python3 -m pip install --quiet --no-compile --require-hashes -r /requirements/image.txt
+    && sh /pip-install --no-compile --require-hashes -r /requirements/image.txt
 COPY dragoman/ /dragoman/
 # Skip the build hook that adds the manifests, because the image does not need them.
-RUN HATCH_BUILD_NO_HOOKS=true python3 -m pip install --quiet --no-compile --no-deps /dragoman
+RUN HATCH_BUILD_NO_HOOKS=true sh /pip-install --no-compile --no-deps /dragoman
 COPY pyproject.toml /source/
 RUN python3 -c 'import sys, tomllib; print(*tomllib.load(sys.stdin.buffer)["project"].get("dependencies", []), sep="\n")' \
         </source/pyproject.toml >/requirements/driver.txt \
-    && python3 -m pip install --quiet --no-compile -r /requirements/driver.txt
+    && sh /pip-install --no-compile -r /requirements/driver.txt
 # Compile the modules now, because the container's file system is read-only. Skip the parts of the
 # kubernetes package that are never imported.
 RUN python3 -m compileall -q --invalidation-mode unchecked-hash -x '/kubernetes/(aio|client/(api|models))/' /opt/dependencies/lib
@@ -34,7 +36,7 @@ ENTRYPOINT ["dumb-init", "--single-child", "python3", "-m", "scratch_driver"]
 
 FROM dependencies AS build
 COPY . /source/
-RUN python3 -m pip install --quiet --no-deps --target /opt/driver /source
+RUN sh /pip-install --no-deps --target /opt/driver /source
 
 FROM runtime
 COPY --from=build /opt/driver /opt/driver

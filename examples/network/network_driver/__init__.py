@@ -1,11 +1,18 @@
 """A driver for Dynamic Resource Allocation in Kubernetes."""
 
+from typing import TYPE_CHECKING
+
 from dra_driver import api
 
 from .driver import NetworkDriver
 
 __all__ = ["NetworkDriver", "main"]
 __version__ = "0.1.0"
+
+if TYPE_CHECKING:  # makes mypy and pyright check the driver's methods, and health() if it has one
+    _driver: type[api.Driver] = NetworkDriver
+
+    class _WithHealth(NetworkDriver, api.HealthSource): ...
 
 
 def main() -> int:

@@ -8,24 +8,26 @@ from dra_driver import api
 from .pad import Pad
 
 
-def at_least_one(text: str) -> None:
+def at_least_one(text: str) -> int:
     if int(text) < 1:  # a tmpfs of size 0 would have no limit
         raise ValueError("expected 1 or more")
+    return int(text)
+
+
+COUNT = api.Option("count", "4", "number of devices", check=at_least_one)
+MEBIBYTES = api.Option("mebibytes", "16", "size of each", check=at_least_one)
 
 
 class ScratchDriver:
     DRIVER_NAME = "scratch.example.com"
     SUMMARY = "scratch space in memory, with a daemon"
     SERIALIZE_CALLS = False  # each claim has its own directory and daemon
-    OPTIONS = (
-        api.Option("count", "4", "number of devices", check=at_least_one),
-        api.Option("mebibytes", "16", "size of each", check=at_least_one),
-    )
+    OPTIONS = (COUNT, MEBIBYTES)
 
     def __init__(self, context: api.Context) -> None:
         self.context = context
-        self.names = [f"pad-{index}" for index in range(int(context.options()["count"]))]
-        self.mebibytes = int(context.options()["mebibytes"])
+        self.names = [f"pad-{index}" for index in range(context.option(COUNT))]
+        self.mebibytes = context.option(MEBIBYTES)
         # This folder has the same path on the host, where the runtime looks for a mount's source.
         self.folder = context.plugin_dir / "pads"
         # The daemons have ended with the driver's last container, and the kubelet does not call
@@ -51,7 +53,7 @@ class ScratchDriver:
                 f"{result.device} is gone; delete the pod to get another one "
                 "(with a named claim, stop all workloads that use it)"
             )
-        pad = Pad(self.folder / claim.reference.uid / result.device)
+        pad = Pad(self.folder / claim.uid / result.device)
         pad.mount(self.mebibytes)
         pad.start_daemon()
         target = f"/scratch/{result.device}"

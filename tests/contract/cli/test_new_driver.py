@@ -208,19 +208,82 @@ def test_it_refuses_and_writes_nothing(arguments, error, tmp_path, monkeypatch):
     assert sorted(path.name for path in tmp_path.rglob("*")) == ["file", "full"]
 
 
-@pytest.mark.slow
-def test_the_project_and_the_driver_of_the_readme_pass_mypy(project):
-    readme = (REPOSITORY / "README.md").read_text().partition("```python\n")[2].partition("```")[0]
-    (project / "readme.py").write_text(readme)
-    with next(project.glob("*/driver.py")).open("a") as driver:  # the manual suggests this check
-        driver.write("\n\ndef check(driver: MyChipDriver) -> api.Driver:\n    return driver\n")
+#: Each line that ends in a comment must get an error from mypy, and no other line.
+TYPED = """
+from collections.abc import Sequence
+from typing import assert_type
+from dra_driver import api
+
+COUNT = api.Option("count", "2", "", int)
+MODEL = api.Option("model", "A1", "")
+OPTIONS: Sequence[api.Option] = [COUNT, MODEL, api.Option("wipe", "no", "", api.parse_bool)]
+
+def read(context: api.Context) -> None:
+    assert_type(context.option(COUNT), int)
+    assert_type(context.option(MODEL), str)
+
+taint = api.DeviceTaint("a/b", "NoSchedule")
+api.Pool("n", [api.Device("d", {"links": [1, 2]}, taints=[taint], binding_conditions=["Up"])])
+api.ContainerEdits(mounts=[api.Mount("/a", "/a", ["rw"])], additional_gids=[44])
+api.DeviceTaint("a/b", "NoSchedul")  # effect
+api.DeviceNode("/dev/a", "char", 1, 3)  # kind
+api.Hook("create", "/hook")  # stage
+api.NodeSelectorRequirement("zone", "in")  # operator
+api.Pool("n", [], skip_node_operations=["Prepare"])  # operation
+api.Mount("/a", "/a", "rw")  # one string
+"""
+WRONG_METHODS = {
+    "unprepare": "def unprepare(self, claim: api.ClaimReference, devices: int) -> None: ...",
+    "prepare": "def prepare(self, claim: api.Claim) -> None: ...",
+    "health": "def health(self, device: str) -> dict[str, api.Health]: return {}",
+}
+
+
+def mypy(project, *arguments):
     rooms = ("core", "driver", "protos", "sandbox", "service")  # mypy follows no editable install
     folders = ":".join(str(REPOSITORY / room) for room in rooms)
     settings = f'mypy_path = "{folders}"\nfollow_imports = "silent"\n'
-    file = project / "pyproject.toml"
-    file.write_text(file.read_text().replace("[tool.mypy]\n", f"[tool.mypy]\n{settings}"))
-    done = run(project, "mypy", "--allow-untyped-defs", ".")
+    text = (project / "pyproject.toml").read_text()
+    (project / "mypy.toml").write_text(text.replace("[tool.mypy]\n", f"[tool.mypy]\n{settings}"))
+    return run(project, "mypy", "--config-file=mypy.toml", *arguments)
+
+
+@pytest.mark.slow
+def test_mypy_passes_the_project_and_finds_its_authors_mistakes(project):
+    readme = (REPOSITORY / "README.md").read_text().partition("```python\n")[2].partition("```")[0]
+    (project / "readme.py").write_text(readme)
+    done = mypy(project, "--allow-untyped-defs", ".")
     assert done.returncode == 0, done.stdout
+
+    (project / "typed.py").write_text(TYPED)
+    found = mypy(project, "--allow-untyped-defs", "typed.py").stdout
+    wrong = {number for number, line in enumerate(TYPED.splitlines(), 1) if "  # " in line}
+    assert set(map(int, re.findall(r"typed\.py:(\d+): error", found))) == wrong, found
+
+    file = project / "my_chip_driver" / "driver.py"
+    generated = file.read_text()
+    for name, method in WRONG_METHODS.items():
+        without = generated.replace(f"def {name}(", "def unused(")
+        file.write_text(f"{without}\n    {method}\n")
+        found = mypy(project, "--allow-untyped-defs").stdout
+        assert re.search(r"__init__\.py:\d+: error", found), name
+
+
+def test_the_image_asks_the_index_only_if_the_wheels_are_not_enough(project, tmp_path):
+    text = (project / "Dockerfile").read_text()
+    (script,) = re.findall(r"RUN echo '(.*)' >/pip-install", text)
+    assert "pip install" not in text.replace(script, "")
+    python = tmp_path / "python3"
+    python.write_text('#!/bin/sh\necho "$*"\ncase "$*" in *--no-index*missing) exit 1;; esac')
+    python.chmod(0o755)
+
+    def asks_index(package):
+        command = ["/bin/sh", "-c", script, "pip-install", package]
+        calls = subprocess.check_output(command, env={"PATH": tmp_path}, text=True).splitlines()
+        return ["--no-index" not in call for call in calls]
+
+    assert asks_index("downloaded") == [False]
+    assert asks_index("missing") == [False, True]
 
 
 @pytest.mark.go

@@ -84,5 +84,5 @@ def test_a_new_driver_passes_and_no_check_of_mounts_does(on_macos, tmp_path):
     assert dra("new-driver", "acme", f"--directory={project}").status == 0
     (project / "tests" / "test_variant.py").write_text(WITH_A_MOUNT)
     printed = on_macos("pytest", "-qrs", "-k", "not Mounting or leaves_nothing", folder=project)
-    assert "22 passed, 5 skipped" in printed
+    assert "26 passed, 5 skipped" in printed
     assert "unprepare does not apply: the mounts of a claim can be checked only on Linux" in printed
