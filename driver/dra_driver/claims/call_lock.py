@@ -45,6 +45,7 @@ class CallLock:
             check()
             yield
         finally:
+            _name_holder(descriptor, "")  # no file may name a claim after its unprepare
             # Closing is not enough, since a process that the vendor has forked shares the lock.
             fcntl.flock(descriptor, fcntl.LOCK_UN)
             os.close(descriptor)
