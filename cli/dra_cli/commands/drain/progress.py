@@ -142,7 +142,7 @@ def _describe(statuses: Sequence[JSON], parts: Parts) -> list[str]:
 
 def _deletions(maintenances: Sequence[Maintenance]) -> list[str]:
     """Warns of each deadline that overrides budgets. Only the operator knows whether one does."""
-    lines = {}
+    lines: dict[str, None] = {}
     for item in maintenances:
         if item.deadline is None or item.status["phase"] == Phase.REFUSED.value:
             continue
