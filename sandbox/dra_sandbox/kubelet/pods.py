@@ -119,13 +119,11 @@ class Pods:
     async def _run(self, pod: JSON) -> None:
         devices, status = await self._start(pod)
         if status["phase"] == "Failed":
-            await self._unprepare(pod)
-            await self._set_status(pod, status)
+            await self._finish(pod, status)
             return
         if ending := _ending(pod):
             await asyncio.sleep(ending[1])
-            await self._unprepare(pod)
-            await self._set_status(pod, statuses.finished(status, ending[0]))
+            await self._finish(pod, statuses.finished(status, ending[0]))
             return
         reported = status["containerStatuses"]
         while any(devices.values()):
@@ -141,6 +139,12 @@ class Pods:
                 await self._set_status(pod, {"containerStatuses": current})
                 reported = current
             await changed.wait()
+
+    async def _finish(self, pod: JSON, status: JSON) -> None:
+        """Report that the containers have exited. The phase follows after the unprepare."""
+        await self._set_status(pod, {k: v for k, v in status.items() if k != "phase"})
+        await self._unprepare(pod)
+        await self._set_status(pod, {"phase": status["phase"]})
 
     def _health_of(self, container: JSON, devices: Devices) -> list[JSON]:
         found = []

@@ -52,6 +52,29 @@ def tainted(sandbox):
     return [device["name"] for device in devices if UNPREPARE_FAILED_KEY in str(device)]
 
 
+def test_explain_shows_the_error_for_a_job_whose_pod_has_exited(sandbox, short_path):
+    pod = pods.sleeping_pod("short", {"r": {"resourceClaimTemplateName": "board"}}, {"a": ["r"]})
+    pod["spec"]["restartPolicy"] = "Never"
+    job = builders.resource("Job", "short", {"template": {"spec": pod["spec"]}}, "batch/v1")
+    sandbox.apply(job)  # the sandbox creates no pods for it
+    owner = {"apiVersion": "batch/v1", "kind": "Job", "name": "short", "controller": True}
+    owner["uid"] = sandbox.get("Job", "short")["metadata"]["uid"]
+    pod["metadata"]["ownerReferences"] = [owner]
+    pod["metadata"]["annotations"] = {"sandbox.dragoman.internal/exit-code": "0"}
+    sandbox.apply(pod)
+
+    def explanation(subject):
+        return dra("explain", subject, f"--kubeconfig={sandbox.kubeconfig}").out
+
+    wait_for("the Job's error", lambda: "the wipe failed" in explanation("job/short"), 30)
+    exited = sandbox.get("Pod", "short")
+    assert exited["status"]["phase"] == "Running"
+    assert exited["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"] == 0
+    assert "the wipe failed" in explanation("short")
+    (short_path / "broken").unlink()
+    wait_for("its end", lambda: "has ended (Succeeded)" in explanation("short"), 30)
+
+
 def test_explain_shows_the_error_for_the_terminating_pod(sandbox):
     def explanation():
         return dra("explain", "pod", "first", f"--kubeconfig={sandbox.kubeconfig}").out
