@@ -6,6 +6,7 @@ unprepare. Looking for them is cheap enough to do for each pod of a workload.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Final
 
@@ -104,7 +105,8 @@ def of_earlier_claims(pod: JSON, error: str, cluster: ClusterSnapshot) -> list[F
     ``error`` is the kubelet's last one for the pod. Returns nothing for any other pod.
     """
     events = claim_failures.last_events(cluster, claim_failures.UNPREPARE, node_of(pod))
-    named = [event for event in events.values() if claim_failures.is_named_in(event, error)]
+    words = set(re.split(r"[\s,;()]+", error))  # the driver names each holder by its UID
+    named = [event for uid, event in events.items() if uid in words]
     tainted = _kept_device(pod, cluster)
     if not tainted:
         return [_quote(event) for event in named[:_QUOTED_MAX]]
@@ -112,7 +114,7 @@ def of_earlier_claims(pod: JSON, error: str, cluster: ClusterSnapshot) -> list[F
     unread = f"its driver has failed to unprepare an earlier claim of device {tainted}"
     advice = (
         f"device {tainted} is tainted meanwhile, so a new pod would get another device, or wait "
-        "for one; delete this pod, and any other that shares its claim"
+        "for one; recreate this pod, after deleting any other that shares its claim"
     )
     return [
         *(causes or [Finding(Code.UNPREPARE_FAILED, unread)]),

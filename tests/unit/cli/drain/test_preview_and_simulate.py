@@ -170,6 +170,8 @@ def test_equal_pods_need_no_further_runs():
         objects += (item for n in range(12) for item in small_clusters.node(f"n{n}", 1))
         for number in range(12):
             objects += small_clusters.running(f"p{number}", f"old/gpu-{number}", "Job")
+            index = {"batch.kubernetes.io/job-completion-index": str(number)}
+            objects[-1]["metadata"]["annotations"] = index
         objects[-1]["spec"] |= odd_pod
         devices = {DeviceId(small_clusters.GPU, "old", f"gpu-{number}") for number in range(12)}
 
@@ -182,3 +184,18 @@ def test_equal_pods_need_no_further_runs():
         return work.steps(preview)
 
     assert 4 * cost({}) < cost({"overhead": {"cpu": "1"}})
+
+
+def test_pods_that_share_a_claim_are_not_taken_for_equal_ones():
+    objects = [*small_clusters.node("old", 2), *small_clusters.node("new", 1)]
+    for name, device, users in (("a", "gpu-0", ["a1", "a2"]), ("b", "gpu-1", ["b"])):
+        result = builders.result(small_clusters.GPU, "old", device, "gpu")
+        status = builders.allocated(result, node="old", pods={user: user for user in users})
+        claim = builders.claim(name, builders.request("gpu"), namespace="ml", status=status)
+        spec = small_clusters.pod_spec(nodeName="old", resourceClaims=[builders.from_claim(name)])
+        objects += [small_clusters.stored(claim)]
+        objects += (small_clusters.pod(user, spec, "Job", phase="Running") for user in users)
+    snapshot = ClusterSnapshot(whole=True)
+    snapshot.add(objects)
+    devices = {DeviceId(small_clusters.GPU, "old", name) for name in ("gpu-0", "gpu-1")}
+    assert list(forecast.lines(snapshot, devices))[-2:] == ["  pod ml/a1", "  pod ml/a2"]

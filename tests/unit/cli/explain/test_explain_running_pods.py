@@ -130,7 +130,9 @@ def waiting_for(holder):
     return [*pending, event("Pod", "next", "FailedPrepareDynamicResources", error)]
 
 
-@pytest.mark.parametrize("holder", ["ml/first", "with UID u1"], ids=["own namespace", "another"])
+@pytest.mark.parametrize(
+    "holder", ["ml/first (UID u1)", "with UID u1"], ids=["own namespace", "another"]
+)
 def test_a_pod_that_waits_for_an_earlier_claim_gets_its_event(explain, holder):
     wipes = failed_wipe("ml/first", "u1"), failed_wipe("ml/first-too", "u12")
     text = explain("pod next", *node("n1", KEPT, 1), *waiting_for(holder), *wipes).out
@@ -141,7 +143,7 @@ def test_a_pod_that_waits_for_an_earlier_claim_gets_its_event(explain, holder):
 
 def test_without_a_taint_no_other_device_is_promised(explain):
     wipe = failed_wipe("ml/first", "u1")
-    text = explain("pod next", *node("n1", 2), *waiting_for("ml/first"), wipe).out
+    text = explain("pod next", *node("n1", 2), *waiting_for("ml/first (UID u1)"), wipe).out
     assert "its devices: stuck" in text
     assert "another device" not in text
 
@@ -153,7 +155,7 @@ def test_without_the_events_of_the_node_the_taint_tells(explain):
 
 def test_a_wipe_that_only_takes_long_is_no_failure(explain):
     wipe = failed_wipe("ml/other", "u2")
-    text = explain("pod next", *node("n1", 2), *waiting_for("ml/first"), wipe).out
+    text = explain("pod next", *node("n1", 2), *waiting_for("ml/first (UID u1)"), wipe).out
     assert "the kubelet retries" in text
     assert "stuck" not in text
 
