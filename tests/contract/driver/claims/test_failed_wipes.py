@@ -98,3 +98,23 @@ def test_the_board_goes_to_the_next_pod_only_after_its_wipe(sandbox, short_path)
     (short_path / "broken").unlink()
     assert start(sandbox, "third") == "board-0"
     assert list((short_path / "board-0").iterdir()) == []
+
+
+def test_a_pod_that_waits_for_the_board_gets_another_once_it_is_recreated(sandbox, short_path):
+    def explanation():
+        return dra("explain", "pod", "next", f"--kubeconfig={sandbox.kubeconfig}").out
+
+    (short_path / "board-0.hangs").touch()
+    Api(sandbox.url).ok("DELETE", f"{FIRST}?gracePeriodSeconds=0")
+    wait_for("the end of the claim", lambda: not sandbox.objects("ResourceClaim"))
+    claims = {"r": {"resourceClaimTemplateName": "board"}}
+    sandbox.apply(pods.sleeping_pod("next", claims, {"a": ["r"]}))
+    wait_for("its allocation", lambda: "board-0" in explanation())
+    (short_path / "board-0.hangs").unlink()
+    wait_for("the advice", lambda: "recreate this pod" in explanation())
+    wait_for("the cause", lambda: "board-0: the wipe failed" in explanation())
+
+    sandbox.delete("Pod", "next")
+
+    wait_for("its end", lambda: not sandbox.objects("pods"))
+    assert start(sandbox, "next") == "board-1"
