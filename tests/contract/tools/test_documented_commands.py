@@ -208,7 +208,8 @@ def test_the_request_policy_of_the_page_gives_the_amounts_that_it_names(dra_sand
 
 
 def test_the_claims_of_the_page_on_requests_are_those_of_the_examples_that_it_runs():
-    shown = blocks(REQUESTS, "yaml")[1:]
+    _, *shown, rule = blocks(REQUESTS, "yaml")
+    assert rule in (REPOSITORY / "manifests/examples/tolerations/keep-off.yaml").read_text()
     applied = re.findall(r"kubectl apply -k (\S+)", (REPOSITORY / REQUESTS).read_text())
     assert len(shown) == 6
     for claim, example in zip(shown, applied, strict=True):

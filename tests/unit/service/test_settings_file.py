@@ -41,7 +41,7 @@ def test_a_number_with_a_leading_zero_is_not_octal(config):
 
 @pytest.mark.parametrize("text", ["0x10", "1:30"])
 def test_a_number_that_the_flag_refuses_is_refused(config, text):
-    with pytest.raises(InvalidValue, match=f"'{text}' is not a valid"):
+    with pytest.raises(InvalidValue, match=f"must be a number .*, not '{text}'"):
         operator_config.parse([config(f"attach-deadline: {text}")])
 
 
