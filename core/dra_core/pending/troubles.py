@@ -63,32 +63,31 @@ def _deadlines(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
     for event in cluster.events(pod):
         if event.get("reason") == drain_deadlines.EVENT:
             message = str(event.get("message"))
-            name, deadline = drain_deadlines.read(message)
-            last_notices[name] = deadline, message
-    for name, announced in last_notices.items():
-        deadline, message = _as_it_is_now(name, *announced, cluster=cluster)
+            announced = drain_deadlines.read(message)
+            last_notices[announced.maintenance] = announced, message
+    for name, (announced, message) in last_notices.items():
+        deadline = _as_it_is_now(name, announced.deadline, cluster)
         # An Event outlives its drain, but the drain's taints do not.
         has_ended = cluster.knows("DeviceTaintRule") and name not in _drains(pod, cluster)
         if deadline and not has_ended:
-            yield Finding(Code.DRAIN_DEADLINE, message, {"maintenance": name, "deadline": deadline})
+            facts: dict[str, object] = {"maintenance": name, "deadline": deadline}
+            if announced.budget:
+                facts |= {"budget": announced.budget, "deletes": announced.deletes}
+            text = message.replace(f" at {announced.deadline}", f" at {deadline}", 1)
+            yield Finding(Code.DRAIN_DEADLINE, text, facts)
 
 
-def _as_it_is_now(
-    name: str, deadline: str, message: str, *, cluster: ClusterSnapshot
-) -> tuple[str, str]:
-    """Corrects an announced deadline and its message, if the DeviceMaintenance could be read.
+def _as_it_is_now(name: str, deadline: str, cluster: ClusterSnapshot) -> str:
+    """Corrects an announced deadline, if the DeviceMaintenance could be read.
 
     No Event tells of a change while no operator leads. In some snapshots the ``spec`` is empty.
     """
     spec = (cluster.find("DeviceMaintenance", "default", name) or {}).get("spec")
     if not spec or not deadline:
-        return deadline, message
+        return deadline
     if not spec.get("deadline"):
-        return "", ""
-    current = TIME.read(str(spec["deadline"]).upper(), "spec.deadline")
-    if times.text(current) == deadline:
-        return deadline, message
-    return times.text(current), drain_deadlines.notice(name, current, spec.get("reason") or "")
+        return ""
+    return times.text(TIME.read(str(spec["deadline"]).upper(), "spec.deadline"))
 
 
 def _drains(pod: JSON, cluster: ClusterSnapshot) -> set[str]:

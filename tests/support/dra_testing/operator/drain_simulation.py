@@ -146,7 +146,7 @@ class Server:
             if self.pods[pod.uid].deleting:
                 return
             if not self.allowed:
-                raise EvictionRefused("budget")
+                raise EvictionRefused("The disruption budget web needs 3 healthy pods")
             if dry_run:
                 return
             self.allowed -= 1
@@ -198,6 +198,7 @@ class Operator:
         self.is_leader = True
         self.unwatched: dict[str, str] = {}
         self.missing_rights = ""
+        self.keeps_budgets = False
         self.restart()
 
     def restart(self) -> None:
@@ -217,6 +218,7 @@ class Operator:
                 lambda: self.is_leader,
                 confirmations,
                 lambda: self.missing_rights,
+                lambda: self.keeps_budgets,
             ),
             WorkQueue(server, self.errors),
         )

@@ -5,6 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from dra_core import times
 from dra_core.control import drain_deadlines
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.model.reduced import Pod
@@ -78,7 +79,7 @@ def test_a_changed_deadline_is_announced(deadline):
     operator.run(10)
     change(operator, deadline=deadline or None)
     operator.run(200)
-    later = [drain_deadlines.read(note) for _, note in notices(operator)[2:]]
+    later = [drain_deadlines.read(note)[:2] for _, note in notices(operator)[2:]]
     assert later == [("m", deadline)] * 2
 
 
@@ -184,3 +185,65 @@ def test_a_notice_does_not_hide_why_a_pod_cannot_start():
 def test_explain_forgets_a_deadline_that_is_over():
     assert "evicts" not in explain(NOTICE, drained="gpu-1")
     assert "evicts" not in explain(NOTICE, drain_deadlines.withdrawal("fans"))
+
+
+# -- a budget holds up the drain -------------------------------------------------------------------
+
+
+def blocked(**spec):
+    """The budget "web" allows no eviction of the drain's only pod."""
+    server = Server(1, HOURS)
+    server.data["spec"] |= spec
+    server.add_device(1, 0)
+    return Operator(server)
+
+
+def announced(operator):
+    return [drain_deadlines.read(note) for _, note in notices(operator)]
+
+
+CANNOT_DELETE = {
+    "no permission": {"missing_rights": "the operator is not allowed to delete pods"},
+    "the operator evicts without --delete-after": {"keeps_budgets": True},
+}
+
+
+def test_a_blocked_pod_hears_once_of_its_budget_and_its_deletion():
+    operator = blocked()
+    operator.run(300)
+    assert announced(operator) == [("m", times.text(operator.server.deadline), "web", True)]
+
+
+@pytest.mark.parametrize("case", CANNOT_DELETE)
+def test_no_deletion_is_announced_that_cannot_happen(case):
+    operator = blocked()
+    vars(operator).update(CANNOT_DELETE[case])
+    operator.run(300)
+    [(_, note)] = notices(operator)
+    assert "PodDisruptionBudget web" in note
+    assert "delete" not in note
+
+
+def test_without_a_deadline_a_blocked_pod_hears_nothing():
+    operator = blocked(deadline=None)
+    operator.run(300)
+    assert notices(operator) == []
+
+
+def test_a_blocked_pod_hears_that_the_deadline_is_removed():
+    operator = blocked()
+    operator.run(60)
+    change(operator, deadline=None)
+    operator.run(60)
+    assert withdrawn(operator) == sorted(operator.server.pods)
+
+
+@pytest.mark.parametrize(
+    ("deletes", "ending"),
+    [(True, "a drain, which can delete it at 2026-01-01T22:00:00Z"), (False, "holds up a drain")],
+)
+def test_explain_names_the_budget_in_its_first_line(deletes, ending):
+    deadline = times.parse("2026-01-01T22:00:00Z")
+    text = explain(drain_deadlines.blocked_notice("fans", deadline, "", "web", deletes=deletes))
+    assert text.splitlines()[0].endswith(ending)
+    assert "PodDisruptionBudget web" in text.splitlines()[0]
