@@ -14,6 +14,7 @@ from typing import Final
 FIRST: Final = datetime(1, 1, 1, tzinfo=UTC)
 LAST: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 _UNITS: Final = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 0.001}
+_AGE_UNITS: Final = {"d": 86400, "h": 3600, "min": 60}
 _PART: Final = r"(\d+(?:\.\d+)?)(ms|s|m|h)"
 #: Seconds. A longer duration counts as this one, which ends after any ``datetime``.
 _LONGEST: Final = 1e15
@@ -53,6 +54,14 @@ def micro_text(moment: datetime) -> str:
 
 def _in_utc(moment: datetime, precision: str) -> str:
     return moment.astimezone(UTC).isoformat(timespec=precision).replace("+00:00", "Z")
+
+
+def ago(seconds: float) -> str:
+    """Words an age, such as "9 min ago"."""
+    for unit, length in _AGE_UNITS.items():
+        if seconds >= length:
+            return f"{int(seconds // length)} {unit} ago"
+    return "just now"
 
 
 def duration(text: str) -> float:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Final, Protocol
+from typing import Protocol
 
+from dra_core import times
 from dra_core.errors import listed
 from dra_core.wire import JSON
 from dra_core.wire.codec import TIME
@@ -18,8 +19,6 @@ from dra_core.wire.pods import (
     node_of,
     status_of,
 )
-
-_UNITS: Final = {"d": 86400, "h": 3600, "min": 60}
 
 
 class Cluster(Protocol):
@@ -51,20 +50,13 @@ def _seconds_late(pod: JSON, cluster: Cluster) -> float:
 def describe(pod: JSON, cluster: Cluster) -> str:
     """Says what a deleted pod waits for, as the rest of a sentence that starts with its name."""
     if is_overdue(pod, cluster):
-        state = f"should have ended {_ago(_seconds_late(pod, cluster))}"
+        state = f"should have ended {times.ago(_seconds_late(pod, cluster))}"
     else:
         state = f"is terminating, with a grace period until {pod['metadata']['deletionTimestamp']}"
     text = f"{state}: {_awaited(pod, cluster)}"
     if finalizers := pod["metadata"].get("finalizers"):
         text += f"; it also has the finalizer {listed(finalizers)}"
     return text
-
-
-def _ago(seconds: float) -> str:
-    for unit, length in _UNITS.items():
-        if seconds >= length:
-            return f"{int(seconds // length)} {unit} ago"
-    return "just now"
 
 
 def _awaited(pod: JSON, cluster: Cluster) -> str:
