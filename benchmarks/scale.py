@@ -213,6 +213,7 @@ def allocations_part(progress: Progress) -> list[list[str]]:
             control_plane(progress) as (cluster, requests, folder),
             progress.step(f"{PODS:,} claims with {devices} devices each"),
         ):
+            scale_allocations.partition(requests, PODS, devices)
             scale_allocations.allocate(requests, PODS, devices)
             seconds, without, peak = scale_allocations.measure(cluster, folder)
         lines += [

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from scale_repairs import check_log, metric
 
+from dra_operator.controllers.allocation_metrics import SERIES_MAX
 from dra_testing.objects import builders
 from dra_testing.operator.bulk_objects import DRIVER, GROUP, Requests
 from dra_testing.operator.operator_process import Operator
@@ -33,6 +34,23 @@ def allocate(requests: Requests, claims: int, devices: int) -> None:
     requests.each(create, range(claims))
 
 
+def partition(requests: Requests, claims: int, devices: int) -> None:
+    """Publish the devices of :func:`allocate`, so that each claim has the partitions of a card."""
+
+    def create(node: int) -> None:
+        pool = f"gpu-node-{node:04}.example.com"
+        partitions = (
+            builders.device(f"gpu-{card}-{n}", {"parentUUID": f"GPU-{node:08}-{card:027}"})
+            | {"capacity": {"memory": {"value": "10Gi"}}}
+            for card in range(4)
+            for n in range(devices)
+        )
+        published = builders.resource_slice(pool, *partitions, driver=DRIVER)
+        requests.send("POST", f"{GROUP}/resourceslices", published)
+
+    requests.each(create, range(claims // 4))
+
+
 def measure(cluster: Cluster, folder: Path) -> tuple[float, float, float]:
     """Returns the processor seconds of a scrape, and the peak MiB without and with the series."""
     _, without = _scrape(cluster, folder / "without.log")
@@ -40,11 +58,19 @@ def measure(cluster: Cluster, folder: Path) -> tuple[float, float, float]:
     return seconds, without, with_series
 
 
+def _has_measured_all(operator: Operator) -> bool:
+    """A new operator leaves out the claims whose slices it has not decoded yet."""
+    series = operator.get("/metrics")[1].count("\ndra_operator_device_allocated{")
+    return series == SERIES_MAX or (
+        series > 0 and not metric(operator, "device_allocations_omitted")
+    )
+
+
 def _scrape(cluster: Cluster, log: Path, *flags: str) -> tuple[float, float]:
     with Operator(cluster, log, "--mode=observe", "--no-leader-election", *flags) as operator:
         wait_for("the operator is ready", lambda: operator.get("/readyz")[0] == 200, 600)
         if flags:
-            wait_for("the series", lambda: metric(operator, "device_allocated{"), 60)
+            wait_for("the series", lambda: _has_measured_all(operator), 600, interval=2)
         before = process_figures.processor(operator.pid)
         for _ in range(SCRAPES):
             operator.get("/metrics")

@@ -58,6 +58,8 @@ def header(attributes: Sequence[str], output: str) -> list[str]:
     names = ["driver", "pool", "device", "state", "pods", "notes"]
     if output != "text":
         names += ["node", "claims"]
+    if output == "wide":
+        names += ["since"]
     names += attributes
     return names if output == "csv" else [name.upper() for name in names]
 
@@ -68,6 +70,8 @@ def row(device: ListedDevice, attributes: Sequence[str], output: str) -> list[st
     cells = [*device.published.id, state, ", ".join(device.pods), "; ".join(device.notes)]
     if output != "text":
         cells += [_node(device), ", ".join(device.claims)]
+    if output == "wide":
+        cells += [device.in_use_since or ("<unknown>" if device.claims else "")]
     return cells + [value(device, name) or "" for name in attributes]
 
 
@@ -134,6 +138,7 @@ def device_to_json(listed: ListedDevice) -> JSON:
         "repairPhase": listed.repair_phase or None,
         "pods": listed.pods,
         "claims": listed.claims,
+        "inUseSince": listed.in_use_since or None,
         "notes": listed.notes,
         "attributes": {name: _json_value(item) for name, item in device.attributes.items()},
         "capacity": {name: str(capacity.value) for name, capacity in device.capacity.items()},
@@ -145,6 +150,7 @@ def totals_to_json(totals: Sequence[Total], by: str) -> list[JSON]:
         {by: total.key or None, "driver": total.driver, "devices": total.devices}
         | {state.value: total.states[state] for state in State}
         | {"unhealthy": total.unhealthy, "partitions": total.partitions}
+        | ({"cards": round(total.cards, 3)} if by == "namespace" else {})
         for total in totals
     ]
 
@@ -160,6 +166,8 @@ def total_lines(totals: Sequence[Total], by: str, output: str, *, headers: bool)
         or name in (by, "driver", "devices", "free", "used", "tainted")
         or any(item[name] for item in rows)
     ]
+    if by == "namespace" and output == "text" and "partitions" in columns:
+        columns.remove("partitions")  # they would include those of other namespaces
     missing = "" if output == "csv" else "<none>"
     cells = [[missing if item[n] is None else str(item[n]) for n in columns] for item in rows]
     if headers:

@@ -10,14 +10,20 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Final
 
+from dra_core.cluster import card_shares
+from dra_core.cluster.card_shares import Part
+from dra_core.model.claims import AllocationResult
 from dra_core.model.devices import DeviceId
 from dra_core.model.reduced import ClaimInUse
 from dra_operator.cache.store import Store
-from dra_operator.manager import Manager
+from dra_operator.controllers.allocated_parts import NAME, AllocatedParts
+from dra_operator.manager import Manager, When
 from dra_operator.process.metrics import Metrics
 
 #: The most series of a scrape.
 SERIES_MAX: Final = 25_000
+#: Seconds for which a scrape, and one round in the background, may measure new allocations.
+_MEASURING: Final = 0.3
 
 
 def setup(manager: Manager) -> None:
@@ -25,33 +31,48 @@ def setup(manager: Manager) -> None:
         return manager.watches.status.synced and manager.may_write()
 
     if manager.settings.allocation_metrics:
-        export(manager.store, manager.metrics, is_leading)
+        parts = export(manager.store, manager.metrics, is_leading)
+        manager.add(NAME, lambda: 1.0 if parts.update(_MEASURING) else _MEASURING, When.SYNCED)
 
 
-def export(store: Store, metrics: Metrics, is_leading: Callable[[], bool]) -> None:
+def export(store: Store, metrics: Metrics, is_leading: Callable[[], bool]) -> AllocatedParts:
     """Let each scrape of ``metrics`` have the allocations, as long as this instance leads."""
+    parts = AllocatedParts(store, metrics)
 
-    def series() -> Iterator[tuple[str, ...]]:
+    def series() -> Iterator[tuple[tuple[str, ...], float]]:
         claims = []
         if is_leading():
+            parts.update(_MEASURING)
             with store.locked() as cluster:
                 claims = cluster.newest_claims()
         counts: Counter[str] = Counter()
         for claim in claims:
             counts[claim.namespace] += len(_devices(claim))
-        metrics.allocations_omitted.set(max(0, counts.total() - SERIES_MAX))
         # The largest namespaces come last, so that no tenant can push the others over the limit.
         claims.sort(key=lambda claim: (counts[claim.namespace], claim.namespace, claim.name))
-        return islice(_labels(claims), SERIES_MAX)
+        shares = card_shares.used(_uses(claims, parts))
+        metrics.allocations_omitted.set(counts.total() - min(len(shares), SERIES_MAX))
+        return islice(shares.items(), SERIES_MAX)
 
     metrics.allocations = series
+    return parts
 
 
-def _labels(claims: Sequence[ClaimInUse]) -> Iterator[tuple[str, ...]]:
+def _uses(
+    claims: Sequence[ClaimInUse], parts: AllocatedParts
+) -> Iterator[tuple[tuple[str, ...], AllocationResult, Part]]:
+    """Yields each result with the labels of its series, until there are enough series."""
+    count = 0
     for claim in claims:
-        pod = _only_pod(claim)
-        for device in _devices(claim):
-            yield *device, claim.namespace, claim.name, pod
+        claim_parts = parts.of(claim)
+        if claim_parts is None:
+            continue
+        owner = claim.namespace, claim.name, _only_pod(claim)
+        for result, part in zip(claim.results, claim_parts, strict=True):
+            yield (result.driver, result.pool, result.device, part.card, *owner), result, part
+        count += len(_devices(claim))
+        if count >= SERIES_MAX:
+            return
 
 
 def _devices(claim: ClaimInUse) -> list[DeviceId]:

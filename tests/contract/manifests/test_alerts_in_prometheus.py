@@ -234,9 +234,13 @@ def check_dashboard(site):
     for name in ("first", "second"):  # one waits for the condition, and one for a device
         site.create_pod(name, "fabric")
     site.wait_query('dra_operator_claims_awaiting_binding{driver="fabric.example.com"} == 1')
+    waiting = builders.pod("without-claim", pod_spec("refused"))
+    site.sandbox.apply(waiting)
     for panel in json.loads((prometheus.MONITORING / "dashboard.json").read_text())["panels"]:
         for target in panel["targets"]:
-            site.wait_query(target["expr"].replace("$driver", ".*"))
+            query = target["expr"].replace("$driver", ".*")
+            site.wait_query(query.replace("$__range:5m", "5m:1s"))
+    site.sandbox.delete("Pod", "without-claim")
 
 
 def check_waiting_pods(site):

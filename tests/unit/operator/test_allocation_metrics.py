@@ -10,7 +10,7 @@ from dra_operator.cache.store import Store
 from dra_operator.controllers import allocation_metrics
 from dra_operator.process import config
 from dra_operator.process.metrics import Metrics
-from dra_operator.process.resources import CLAIMS
+from dra_operator.process.resources import CLAIMS, SLICES
 from dra_testing.objects import builders
 from dra_testing.objects.builders import GPU, result
 
@@ -27,6 +27,15 @@ class Exporter:
         claim = builders.claim(name, builders.request("r"), namespace=namespace, status=status)
         claim["metadata"]["uid"] = uid or f"{namespace}/{name}"
         self.store.handle(CLAIMS, "ADDED", claim)
+
+    def publish(self, *names, kind="ADDED", count=1, name="s"):
+        """Publishes one card, of which each name is an equal partition."""
+        devices = [builders.device(device, {"parentUUID": "GPU-1"}) for device in names]
+        published = builders.resource_slice("n1", *devices, count=count, name=name, uid=name)
+        self.store.handle(SLICES, kind, published)
+
+    def shares(self):
+        return [(sample.labels["card"], sample.value) for sample in self.samples()]
 
     def samples(self, name="device_allocated"):
         families = text_string_to_metric_families(self.metrics.text())
@@ -47,7 +56,7 @@ def test_the_series_are_off_by_default():
 
 def test_each_device_of_a_claim_has_a_series(exporter):
     exporter.allocate("c", result(GPU, "n1", "gpu-0"), result("nic.io", "n1", "eth0"))
-    owner = {"pool": "n1", "namespace": "ml", "claim": "c", "pod": "p"}
+    owner = {"pool": "n1", "card": "", "namespace": "ml", "claim": "c", "pod": "p"}
     assert [sample.labels for sample in exporter.samples()] == [
         {"driver": GPU, "device": "gpu-0", **owner},
         {"driver": "nic.io", "device": "eth0", **owner},
@@ -88,3 +97,39 @@ def test_the_largest_namespace_loses_the_series_above_the_limit(exporter, monkey
     assert namespaces == ["small", "flood", "flood"]
     (omitted,) = exporter.samples("device_allocations_omitted")
     assert omitted.value == 2
+
+
+def test_the_share_stays_while_the_slice_is_missing_also_for_a_new_leader(exporter):
+    exporter.is_leading = False
+    exporter.publish("a", "b", "c", "d")
+    exporter.allocate("c", result(GPU, "n1", "a"))
+
+    exporter.publish(kind="DELETED")
+    exporter.is_leading = True
+
+    assert exporter.shares() == [("GPU-1", 0.25)]
+    exporter.allocate("c", result(GPU, "n1", "a"), pods=("p", "joined"))
+    exporter.publish("a", "b")  # two partitions have failed
+    assert exporter.shares() == [("GPU-1", 0.25)]
+
+
+def test_a_claim_from_before_its_pool_gets_its_share_once_the_pool_is_complete(exporter):
+    exporter.allocate("c", result(GPU, "n1", "a"))
+    exporter.publish("a", "b", count=2)
+    assert exporter.shares() == [("", 1.0)]
+
+    exporter.publish("c", "d", count=2, name="second")
+
+    assert exporter.shares() == [("GPU-1", 0.25)]
+
+
+def test_the_next_allocation_is_measured_on_the_repartitioned_card(exporter):
+    exporter.publish("a", "b", "c", "d")
+    exporter.allocate("c", result(GPU, "n1", "a"))
+    assert exporter.shares() == [("GPU-1", 0.25)]
+    exporter.allocate("c")
+    exporter.publish("a", "b")
+
+    exporter.allocate("c", result(GPU, "n1", "a"))
+
+    assert exporter.shares() == [("GPU-1", 0.5)]

@@ -22,7 +22,7 @@ from dra_operator.cache.store import Store
 from dra_operator.controllers import device_counts
 from dra_operator.controllers.device_counts import SERIES_MAX
 from dra_operator.process.metrics import Metrics
-from dra_operator.process.resources import CLAIMS, RULES, SLICES
+from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
 from dra_testing.differential.random_clusters import GPU, NIC, RandomCluster
 from dra_testing.objects import builders
 from dra_testing.plugins.soak import cases
@@ -215,7 +215,7 @@ def test_the_counts_follow_dra_devices_through_any_changes() -> None:
             snapshot.add(present.values())
             listed = Counter((d.published.id.driver, d.state.value) for d in list_devices(snapshot))
             assert states(registry) == listed, seed
-            by_driver = totals(list(list_devices(snapshot)), "driver", lambda _: True)
+            by_driver = totals(list(list_devices(snapshot)), "driver", lambda _: True, snapshot)
             cards = {(t.driver, s.value): n for t in by_driver for s, n in t.states.items()}
             assert states(registry, "cards") == cards, seed
             seen |= {state for _, state in listed}
@@ -311,3 +311,32 @@ def test_the_copies_of_a_shared_device_count_as_one_card() -> None:
     counts.change("slice", copies)
     counts.report(export=True)
     assert states(registry, "cards") == {(DRIVER, "free"): 1}
+
+
+def test_pods_whose_claim_was_not_created_are_counted_by_namespace() -> None:
+    def add(name: str, source: Any, namespace: str = "ml", **spec: Any) -> dict[str, Any]:
+        pod = builders.pod(name, builders.pod_spec(source, **spec), namespace=namespace, uid=name)
+        counts.store.handle(PODS, "ADDED", pod)
+        return pod
+
+    def exported() -> list[str]:
+        counts.report(export=True)
+        return re.findall(
+            r"(?m)^dra_operator_(pods_without_claim.*|claims_pending.*)", registry.text()
+        )
+
+    registry = Metrics()
+    counts = DeviceCounts(registry)
+    refused = add("refused", builders.from_template("t"))
+    add("named", builders.from_claim("missing"), "web")
+    add("gated", builders.from_template("t"), schedulingGates=[{"name": "queue"}])
+    assert sorted(exported()) == [
+        'pods_without_claim{namespace="ml"} 1.0',
+        'pods_without_claim{namespace="web"} 1.0',
+    ]
+
+    entry = refused["spec"]["resourceClaims"][0]["name"]
+    refused["status"] = {"resourceClaimStatuses": [{"name": entry}]}  # it needs no claim
+    counts.store.handle(PODS, "MODIFIED", refused)
+
+    assert exported() == ['pods_without_claim{namespace="web"} 1.0']

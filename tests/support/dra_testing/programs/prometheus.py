@@ -46,8 +46,11 @@ class Prometheus:
 
 
 @contextlib.contextmanager
-def running(folder, rules, pods):
-    """``pods`` has the address of each pod to scrape. Targets get labels as from a PodMonitor."""
+def running(folder, rules, pods, jobs=()):
+    """``pods`` has the address of each pod to scrape. Targets get labels as from a PodMonitor.
+
+    ``jobs`` are further items of ``scrape_configs``.
+    """
     program = find_program("prometheus", folder / "package")
     targets = [
         {"targets": [address], "labels": {"namespace": "dragoman-system", "pod": pod}}
@@ -58,6 +61,7 @@ def running(folder, rules, pods):
         "rule_files": ["rules.yaml"],
         "scrape_configs": [{"job_name": "pods", "honor_labels": True, "static_configs": targets}],
     }
+    config["scrape_configs"] += jobs
     (folder / "rules.yaml").write_text(json.dumps(rules))
     (folder / "prometheus.yaml").write_text(json.dumps(config))
     log = folder / "prometheus.log"
