@@ -269,7 +269,7 @@ def test_without_the_right_to_delete_pods_a_drain_goes_on_past_its_deadline(admi
     pods = admin.deploy(1)
     admin.budget(0)
     admin.maintain("m", {"node": "node-1"}, deadline="2020-01-01T00:00:00Z")
-    admin.wait_status("m", "not enforced", "operator-deleting", "budget keep", phase="Draining")
+    admin.wait_status("m", "evictions go on", "operator-deleting", "budget keep", phase="Draining")
     assert admin.running_on("node-1") == pods
     admin.budget(1)
     admin.wait_status("m", phase="Done")
