@@ -45,6 +45,7 @@ def read(kubelet_root: Path, cdi: Sequence[Path]) -> NodeFolders:
             for path, content in records.items()
             if path.suffix in (".json", ".undo", ".damaged") and Path(path).exists()
         },
+        postponed=frozenset(path.stem for path in records if path.suffix == ".postponed"),
         kubelet_state=next(iter(state.values()), None),
     )
 

@@ -8,6 +8,7 @@ import pytest
 from dra_sandbox.sandbox import Sandbox
 from dra_testing.driver.node_folders import VENDOR_PROGRAM
 from dra_testing.objects import builders, pods
+from dra_testing.programs.command_line import dra
 from dra_testing.sample_drivers.wiping_driver import NAME, Boards
 from testcluster.polling import wait_for
 
@@ -57,3 +58,16 @@ def test_the_board_is_wiped_only_when_its_last_pod_has_ended(short_path, version
 
         wait_for("the wipe", lambda: not (short_path / "board-0/data").exists())
         assert sandbox.events(NODE) == []
+
+
+@pytest.mark.slow
+def test_doctor_advises_no_unprepare_of_a_postponed_claim(short_path):
+    with after_the_deletion(short_path, "1.36") as sandbox:
+        node = sandbox.node(NODE)
+        (node.kubelet_root / "dra_manager_state").write_text("{}")
+        folders = f"--kubelet-root={node.kubelet_root}", f"--cdi-dir={node.cdi}"
+
+        report = dra("doctor", "--node", *folders).out
+
+    assert "cannot restart a container" in report
+    assert "--unprepare" not in report
