@@ -311,6 +311,33 @@ def test_kubernetes_deletes_the_remaining_pods_at_the_deadline(admin: Admin) -> 
     wait_for("only NoSchedule is left", lambda: admin.tainted() == [device])
 
 
+def explained_while_blocked(admin: Admin) -> tuple[str, str]:
+    """Returns a pod whose budget holds up a drain with a deadline, and what dra says of it."""
+    (pod,) = admin.deploy(1)
+    admin.budget(0)
+    admin.maintain("m", {"node": "node-1"}, deadline="2040-01-01T00:00:00Z", reason="new fans")
+    events = f"/api/v1/namespaces/{admin.name}/events?fieldSelector=reason=DeviceDrainDeadline"
+    wait_for("the pod is told", lambda: admin.api("GET", events)["items"], LONG)
+    return pod, admin.dra("explain", "pod", pod, "-n", admin.name)
+
+
+def test_a_blocked_pod_hears_of_no_deletion_that_cannot_happen(admin: Admin) -> None:
+    pod, text = explained_while_blocked(admin)
+    assert "PodDisruptionBudget keep; the drain is due at 2040-01-01T00:00:00Z" in text
+    assert "delete" not in text
+
+    admin.api("PATCH", f"{PATH}/m", {"spec": {"deadline": None}})
+    events = "get", "events", "-n", admin.name
+    wait_for("a withdrawal", lambda: "no longer has a deadline" in admin.cluster.kubectl(*events))
+    assert "drain" not in admin.dra("explain", "pod", pod, "-n", admin.name)
+
+
+@pytest.mark.usefixtures("deleting")
+def test_a_blocked_pod_hears_that_it_can_be_deleted(admin: Admin) -> None:
+    _, text = explained_while_blocked(admin)
+    assert "keep holds up a drain, which can delete it at 2040-01-01T00:00:00Z" in text
+
+
 def test_pods_that_share_a_claim_are_evicted_together_and_only_once(admin: Admin) -> None:
     admin.claim("shared", admin.request())
     pods = admin.deploy(3, {"name": "gpu", "resourceClaimName": "shared"})
