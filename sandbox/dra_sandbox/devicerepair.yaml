@@ -73,8 +73,9 @@ spec:
                     pciAddress: {description: The PCI address of the card., type: string, maxLength: 64}
                 trigger:
                   description: >-
-                    The event that started the repair. Defaults to Manual. Only Manual requests a repair; the operator sets the
-                    other values on the repairs that it starts itself.
+                    The event that started the repair. Defaults to Manual. Manual requests a reset or a test. Fault approves the
+                    repair of a card in the policy's status.awaitingApproval. The operator sets Fault and Replacement on the
+                    repairs that it starts itself.
                   type: string
                   enum: [Manual, Fault, Replacement]
                 fault:

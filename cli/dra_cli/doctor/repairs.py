@@ -9,7 +9,7 @@ from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
 from dra_core.cluster import repair_phases
 from dra_core.cluster.snapshot import key_of
-from dra_core.repair import repair_steps, repair_waits
+from dra_core.repair import repair_steps, repair_waits, waiting_cards
 from dra_core.repair.repair_progress import Repair
 from dra_core.repair.repair_states import Phase, PolicyPhase
 from dra_core.wire.pods import condition_of, status_of
@@ -75,6 +75,9 @@ def _policies(view: View) -> Iterator[Finding]:
         status = status_of(policy)
         if code := _PHASES.get(status.get("phase", "")):
             yield Finding(code, subject, status.get("message", ""))
+        for card in waiting_cards.of_policy(policy):
+            text = f"{card.device} waits for approval: {card.why}"
+            yield Finding(Code.REPAIR_UNAPPROVED, subject, text, f"approve it: {card.command}")
         for kind, code in _CONDITIONS.items():
             for text in condition_of(policy, kind).get("message", "").splitlines():
                 yield Finding(code, subject, text)

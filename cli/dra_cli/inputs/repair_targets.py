@@ -39,16 +39,18 @@ class Target:
     spec: Spec
 
 
-def find(  # noqa: PLR0917 - one parameter for each command-line argument
-    client: ApiClient,
+def policies(client: ApiClient) -> list[Policy]:
+    return [Policy.read(item) for item in _list(client, repair_policy.PATH, "DeviceRepairPolicy")]
+
+
+def find(
     snapshot: ClusterSnapshot,
+    lookup: NamedDevices,
+    existing: Sequence[Policy],
     name: str,
-    node: str,
-    driver: str,
     policy_name: str,
 ) -> Target:
-    """Returns the card and policy that the arguments name. Raises InvalidValue or ApiError."""
-    lookup = NamedDevices(snapshot, node, driver, noun="published card")
+    """Returns the card and policy that the arguments name. Raises InvalidValue."""
     selectors = lookup.selectors([name])
     # An address also names the card's twins, which are drained with it and need no repair.
     twins = lookup.twins(selectors)
@@ -61,7 +63,8 @@ def find(  # noqa: PLR0917 - one parameter for each command-line argument
     device = min(named & cards.keys())
     card = cards[device]
     (pool,) = (item.devices for item in snapshot.devices.pools() if item.id == device.pool_id)
-    policy = _policy(client, policy_name, card, [item for item in pool if item.id in card.devices])
+    card_devices = [item for item in pool if item.id in card.devices]
+    policy = _policy(existing, policy_name, card, card_devices)
     if policy.spec is None:
         raise InvalidValue(f"DeviceRepairPolicy {policy.name} has a mistake: {policy.mistake}")
     devices = policy.spec.groups({item.id: policy.spec.links(item) for item in pool}, cards)[device]
@@ -74,15 +77,14 @@ def _is_in(item: Selector, devices: set[DeviceId]) -> bool:
     return any(map(item.has_names_of, devices))
 
 
-def _policy(client: ApiClient, name: str, card: Card, devices: Sequence[PublishedDevice]) -> Policy:
+def _policy(
+    existing: Sequence[Policy], name: str, card: Card, devices: Sequence[PublishedDevice]
+) -> Policy:
     """Returns the policy that selects the card. Raises InvalidValue unless there is exactly one.
 
     Among several, one that keeps the card out of service is preferred, and then a valid one.
     """
-    policies = [
-        Policy.read(item) for item in _list(client, repair_policy.PATH, "DeviceRepairPolicy")
-    ]
-    matching = [item for item in policies if name in ("", item.name) and _selects(item, devices)]
+    matching = [item for item in existing if name in ("", item.name) and _selects(item, devices)]
     card_by_device = dict.fromkeys(card.devices, card)
     repairing = [
         item for item in matching if any(r.is_out and r.among(card_by_device) for r in item.repairs)
@@ -91,7 +93,7 @@ def _policy(client: ApiClient, name: str, card: Card, devices: Sequence[Publishe
     matching = repairing or valid or matching
     if not matching:
         which = f"DeviceRepairPolicy {name!r}" if name else "DeviceRepairPolicy"
-        names = listed((item.name for item in policies), 10) or "none"
+        names = listed((item.name for item in existing), 10) or "none"
         raise InvalidValue(f"no {which} selects {min(card.devices)}; existing policies: {names}")
     if len(matching) > 1:
         names = listed((item.name for item in matching), 10)
@@ -116,26 +118,34 @@ def _selects(policy: Policy, devices: Sequence[PublishedDevice]) -> bool:
 def running_repair(client: ApiClient, target: Target) -> DeviceRepair | None:
     """Returns the DeviceRepair of the target's card that has no outcome yet, if there is one."""
     card_by_device = dict.fromkeys(target.card.devices, target.card)
-    for record in _records(client, device_repair.NOT_CLOSED):
-        if record.phase not in tuple(Outcome) and record.card.among(card_by_device):
+    for record in unfinished(client):
+        if record.card.among(card_by_device):
             return record
     return None
 
 
-def stopped_pods(client: ApiClient, target: Target, *, only_driver: bool) -> list[str]:
+def unfinished(client: ApiClient) -> list[DeviceRepair]:
+    """Returns the DeviceRepairs that have no outcome yet."""
+    records = _records(client, device_repair.NOT_CLOSED)
+    return [record for record in records if record.phase not in tuple(Outcome)]
+
+
+def stopped_pods(
+    client: ApiClient, policy: Policy, driver: str, node: str, *, only_driver: bool
+) -> list[str]:
     """Returns the pods of the driver and its clients that the repair takes off the node.
 
     The result is for display. Pods whose names are unknown are described in words.
     """
-    if not target.spec.replaces_driver_pod:
+    if not (policy.spec and policy.spec.replaces_driver_pod):
         return []
-    daemon_sets = target.policy.status.get("daemonSets", ())
-    names = [item["name"] for item in daemon_sets if item["driver"] == target.device.driver]
+    daemon_sets = policy.status.get("daemonSets", ())
+    names = [item["name"] for item in daemon_sets if item["driver"] == driver]
     if not names:
         return ["those of the driver and its clients, which the policy's status does not name yet"]
     if only_driver:
         names = names[-1:]  # the status lists the driver after its clients
-    query = {"fieldSelector": f"spec.nodeName={target.card.node}"}
+    query = {"fieldSelector": f"spec.nodeName={node}"}
     try:
         on_node = list(list_objects(client, f"{CORE}/pods", "Pod", query))
     except ApiForbidden:
@@ -150,12 +160,12 @@ def history(client: ApiClient, card: str | None, node: str, policy: str) -> list
         record
         for record in _records(client, "")
         if node in ("", record.node) and policy in ("", record.policy)
-        if card is None or _is_named(record, card)
+        if card is None or is_named(record, card)
     ]
     return sorted(records, key=lambda record: (record.time, record.name))
 
 
-def _is_named(record: DeviceRepair, text: str) -> bool:
+def is_named(record: DeviceRepair, text: str) -> bool:
     """Returns whether ``text`` names the repair's card by UUID, PCI address or device name."""
     card = Selector(uuid=record.uuid, address=record.spec["card"].get("pciAddress", ""))
     return is_card_of(card, text) or f"/{record.device}".endswith(f"/{text}")

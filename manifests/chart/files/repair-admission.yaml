@@ -19,7 +19,7 @@ spec:
       expression: dyn(object.spec)
     # `make manifests` takes these two from the CRD.
     - name: specFields
-      expression: "['when', 'devices', 'together', 'drain', 'repair', 'pauseClients', 'restartDriver', 'test', 'attempts', 'relapseWindow', 'repeatedFaults', 'retestAfterReboot', 'waitTimeout', 'massFaultShare', 'maxUnavailable', 'maxFailed', 'dryRun']"
+      expression: "['when', 'devices', 'together', 'drain', 'repair', 'pauseClients', 'restartDriver', 'test', 'attempts', 'relapseWindow', 'repeatedFaults', 'retestAfterReboot', 'waitTimeout', 'massFaultShare', 'maxUnavailable', 'maxFailed', 'requireApproval', 'dryRun']"
     - name: parts
       expression: "{'when': ['taints', 'alerts', 'blind', 'latch', 'unhealthy', 'for'], 'together': ['attributes', 'counterSets'], 'drain': ['evict', 'deadline', 'maxTerminating'], 'repair': ['template', 'timeout', 'exitCodes'], 'test': ['template', 'timeout', 'deviceClassName'], 'repeatedFaults': ['count', 'days']}"
     - name: unknown

@@ -151,9 +151,13 @@ class PolicyRunner:
         try:
             observed = self._checks.with_setup(observed, reads)
             plan = planning.plan(observed, results)
-            while plan.to_inspect:
-                observed = self._checks.with_inspections(observed, reads, plan.to_inspect)
+            while plan.to_inspect or plan.to_recall:
+                if plan.to_inspect:
+                    observed = self._checks.with_inspections(observed, reads, plan.to_inspect)
+                else:
+                    observed = self._checks.with_recalled(observed, reads, plan.to_recall)
                 plan = planning.plan(observed, results)
+            self._checks.forget_others(observed.recalled)
         except ApiError as error:  # the repairs that have begun go on
             observed = replace(observed, setup=Setup(self._refusal(error)))
             plan = planning.plan(observed, results)
@@ -191,6 +195,7 @@ class PolicyRunner:
         self.problem = self._refusal(error)
         stopped = tuple(replace(repair, waiting_since=None) for repair in policy.repairs)
         plan = Plan(stopped, policy.latched, policy.mass_fault, self.problem)
+        plan = replace(plan, awaiting_approval=policy.still_awaiting_approval)
         self._store(policy, policy.repairs, plan)
         return _WAITING
 

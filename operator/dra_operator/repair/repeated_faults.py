@@ -2,16 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 
 from dra_core import times
 from dra_core.errors import counted
-from dra_core.repair.device_repair import DeviceRepair, label_value
+from dra_core.repair.device_repair import DeviceRepair, Outcome, label_value
 from dra_core.repair.repair_policy import DAY
 from dra_core.repair.repair_progress import Repair
 from dra_core.repair.repair_states import Reason, Trigger
+from dra_operator.repair import adoption
 from dra_operator.repair.observed import Inspection, Observed
+
+
+def last_return(observed: Observed, inspection: Inspection, began_at: datetime) -> Iterator[Repair]:
+    """Yields the card's last repair, if a fault that began at ``began_at`` is a relapse after it.
+
+    The status forgets a return after ``relapseWindow``, but an approval can come days later.
+    """
+    ran = [record for record in inspection.past if record.phase != Outcome.CANCELLED]
+    oldest = times.add_seconds(began_at, -observed.spec.relapse_window)
+    for last in ran[-1:]:
+        if last.phase == Outcome.RETURNED and last.policy == observed.policy.name:
+            yield from (item for item in adoption.returns([last], oldest) if item.since <= began_at)
 
 
 def of_card(

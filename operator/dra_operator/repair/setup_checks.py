@@ -5,7 +5,7 @@ Only new repairs need these checks. All pods here are created as dry runs.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -53,6 +53,8 @@ class SetupChecks:
         self._tried_in: Reads | None = None
         #: Only failed inspections are cached, since a new repair must store a fresh boot ID.
         self._inspections: dict[Target, Inspection] = {}
+        #: The past of each card that waits for approval, which only a repair would change.
+        self._recalled: dict[Target, Inspection] = {}
 
     def with_setup(self, observed: Observed, reads: Reads) -> Observed:
         """Adds the result of the policy-wide checks to the snapshot.
@@ -83,9 +85,7 @@ class SetupChecks:
         for target in targets:
             repair = target.new_repair(_EXAMPLE.name, Cause(), observed.now)
             problem = _why_futile(observed, reads, repair) if target.runs_pods else ""
-            past = self._history.of_card(device_repair.spec_of(observed.policy.name, repair))
-            boot_id = reads.node(target.node).boot_id
-            inspections[target] = Inspection(boot_id, past, problem, reads.node_past(target.node))
+            inspections[target] = replace(self._past(observed, reads, target), problem=problem)
             if problem:
                 self._inspections[target] = inspections[target]
         # Pods are about to be evicted, so a good result of some seconds ago is not enough.
@@ -94,6 +94,32 @@ class SetupChecks:
         if self._pods_problem:
             return _refused(observed, self._pods_problem)
         return replace(observed, inspections=inspections)
+
+    def with_recalled(
+        self, observed: Observed, reads: Reads, targets: Iterable[Target]
+    ) -> Observed:
+        """Adds the past of cards that wait for approval. It is read once, since they wait long."""
+        recalled = dict(observed.recalled)
+        for target in targets:
+            known = self._recalled.get(target)
+            is_outdated = (
+                known is not None
+                and observed.spec.follows_boots
+                and known.boot_id != reads.recent_node(target.node).boot_id
+            )
+            if known is None or is_outdated:
+                known = self._recalled[target] = self._past(observed, reads, target)
+            recalled[target] = known
+        return replace(observed, recalled=recalled)
+
+    def forget_others(self, recalled: Mapping[Target, Inspection]) -> None:
+        """Forget the past of all cards but these, which still wait for approval."""
+        self._recalled = dict(recalled)
+
+    def _past(self, observed: Observed, reads: Reads, target: Target) -> Inspection:
+        repair = target.new_repair(_EXAMPLE.name, Cause(), observed.now)
+        past = self._history.of_card(device_repair.spec_of(observed.policy.name, repair))
+        return Inspection(reads.node(target.node).boot_id, past, "", reads.node_past(target.node))
 
     def _try_pods(self, observed: Observed, reads: Reads) -> None:
         self._pods_problem = self._why_refused(observed, reads) or self._why_no_class(observed)

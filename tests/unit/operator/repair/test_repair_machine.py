@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from dra_core.repair.repair_states import Trigger
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
 from dra_testing.plugins.soak import FACTOR
 from dra_testing.repair.alert_simulation import AlertSimulation
@@ -36,14 +37,17 @@ def seeded(number):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("number", range(4 * FACTOR))
-def test_a_fleet_with_a_past_keeps_the_rules(number):
+@pytest.mark.parametrize("needs_approval", [False, True], ids=["automatic", "on approval"])
+def test_a_fleet_with_a_past_keeps_the_rules(number, needs_approval):
     rng = seeded(number)
     limits = {"maxUnavailable": rng.choice([1, 2]), "maxFailed": rng.choice([1, 4])}
+    limits["requireApproval"] = needs_approval
     cluster = FleetSimulation(2, nodes=("a", "b"), relapseWindow="0s", **limits)
     condemned = set()
     for _ in range(45):
         happen(cluster, rng)
         for _ in range(rng.choice([1, 3, 8])):
+            approve_some(cluster, rng, 0.15)
             cluster.run(1)
             condemned |= {record.uuid for record in cluster.history() if record.is_condemned}
             assert all(cluster._is_held(card) for card in cluster.cards if card.uuid in condemned)
@@ -52,6 +56,7 @@ def test_a_fleet_with_a_past_keeps_the_rules(number):
     cluster.faults, cluster.budget_open = [], True
     quiet = 0  # seconds; after a pause the next repair does not begin at once
     for _ in range(600):
+        approve_some(cluster, rng, 1)
         cluster.run(1)
         quiet = 0 if cluster.status["inRepair"] else quiet + 1
         if quiet == 20:
@@ -68,6 +73,27 @@ def test_a_fleet_with_a_past_keeps_the_rules(number):
     boots = Counter(repair for repair, _ in set(cluster.reboot_requests))
     assert set(boots.values()) <= {1}, "a fault has asked for two reboots"
     assert {record.uuid for record in cluster.history() if record.state == "Open"} >= failed
+    if needs_approval:
+        assert not unapproved(cluster)
+
+
+def approve_some(cluster, rng, chance):
+    """Also twice, and from a status that is out of date."""
+    for waiting in cluster.awaiting():
+        for card in cluster.cards:
+            if card.uuid == waiting.approval.uuid and rng.random() < chance:
+                cluster.approve(card)
+
+
+def unapproved(cluster):
+    """Returns the repairs of faults that neither an approval nor a node's reboot has started."""
+    records = [record for record in cluster.history() if record.trigger is Trigger.FAULT]
+    approved = [record for record in records if record.name.startswith("repair-approved-")]
+    nodes = {record.node for record in approved if cluster.boots[record.node] > 1}
+    nodes |= {record.node for record in approved if record.boot_id or record.reason}
+    return [
+        record.name for record in records if record not in approved and record.node not in nodes
+    ]
 
 
 def happen(cluster, rng):  # noqa: C901 - one case for each thing that can happen
@@ -116,10 +142,14 @@ def happen(cluster, rng):  # noqa: C901 - one case for each thing that can happe
 
 @pytest.mark.soak
 @pytest.mark.parametrize("number", range(2 * FACTOR))
-def test_once_the_trouble_has_ended_each_curable_card_returns_without_a_person(number):
+@pytest.mark.parametrize("needs_approval", [False, True], ids=["automatic", "on approval"])
+def test_once_the_trouble_has_ended_each_curable_card_returns_without_a_person(
+    number, needs_approval
+):
     """Each card has one fault. Node "dead" never comes back from its reboot."""
     rng = seeded(number)
     limits = {"maxUnavailable": rng.choice([1, 3]), "maxFailed": 6, "attempts": 1}
+    limits["requireApproval"] = needs_approval
     cluster = FleetSimulation(2, nodes=("a", "b", "dead"), **limits)
     cluster.reset_seconds = cluster.test_seconds = 4
     sound = rng.sample(cluster.cards, len(cluster.cards))
@@ -140,6 +170,7 @@ def test_once_the_trouble_has_ended_each_curable_card_returns_without_a_person(n
                 card, rng.choice([DOUBLE_BIT_ECC_ERROR, DOUBLE_BIT_ECC_ERROR, FALLEN_OFF_THE_BUS])
             )
             cluster.run(2)
+        approve_some(cluster, rng, 0.3)
         cluster.run(rng.randrange(12))
         trouble(cluster, rng)
         assert not cluster.violations
@@ -147,6 +178,7 @@ def test_once_the_trouble_has_ended_each_curable_card_returns_without_a_person(n
     end_trouble(cluster)
     for seconds in (*[HOUR / 4] * 24, DAY, *[HOUR / 4] * 12):
         remediate(cluster)
+        approve_some(cluster, rng, 1)
         cluster.wait(int(seconds))
         if not misjudged(cluster):
             break
