@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final
 
+from dra_cli.doctor import repair_leftovers
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
 from dra_core.errors import listed
@@ -26,9 +28,22 @@ def needed(view: View) -> Iterator[Finding]:
         node: f"a GPU is lost, and the taint {LOST_TAINT} is on {listed(devices)}"
         for node, devices in lost.items()
     }
+    why_stays = repair_leftovers.why_request_stays(view)
     for (_, name), node in view.cluster.objects.get("Node", {}).items():
         if has_condition(node, REBOOT_CONDITION):
             message = condition_of(node, REBOOT_CONDITION).get("message")
             causes[name] = f"has the condition {REBOOT_CONDITION}: {message}"
+            if why_stays:
+                text = f"{causes.pop(name)}; not even a reboot will clear it: {why_stays}"
+                yield Finding(Code.NEEDS_REBOOT, f"Node {name}", text, _removal_advice(name))
     for name, text in causes.items():
         yield Finding(Code.NEEDS_REBOOT, f"Node {name}", text)
+
+
+def _removal_advice(node: str) -> str:
+    status = {"conditions": [{"type": REBOOT_CONDITION, "$patch": "delete"}]}
+    patch = json.dumps({"status": status}, separators=(",", ":"))
+    return (
+        "drain and reboot the node if its card is still lost, and remove the condition: "
+        f"kubectl patch node {node} --subresource=status -p '{patch}'"
+    )

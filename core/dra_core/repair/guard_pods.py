@@ -61,10 +61,9 @@ def guard(
     pod = _pod(template, policy, repair, Role.GUARD)
     pauses.add_anti_affinity(pod, term)
     # A workload must not preempt the guard. But on a full node, the kubelet kills for a system pod.
-    if priority_class.startswith("system-"):
+    if not priority_class or priority_class.startswith("system-"):
         priority_class = _OPERATOR
-    if priority_class:
-        pod["spec"]["priorityClassName"] = priority_class
+    pod["spec"]["priorityClassName"] = priority_class
     return pod
 
 

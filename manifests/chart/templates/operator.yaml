@@ -152,7 +152,8 @@ spec:
       volumes:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-{{- if eq ($values.priorityClassName | default "") "dragoman-operator" }}
+{{- /* The guard of a repair has this class if the operator has one of the system's. */}}
+{{- if or (eq ($values.priorityClassName | default "") "dragoman-operator") ($values.repair).enabled }}
 {{- include "dragoman.objects" (list . (.Files.Get "files/priorityclass.yaml") nil) }}
 {{- end }}
 ---

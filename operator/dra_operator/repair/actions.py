@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from dra_core.errors import ApiForbidden
 from dra_core.repair import pauses
 from dra_core.repair.repair_progress import Repair
 from dra_core.repair.repair_steps import Wait
@@ -80,18 +81,26 @@ def perform(client: RepairClient, action: Action) -> JSON | None:
     return None
 
 
-def try_pod(client: RepairClient, body: JSON) -> None:
-    """Check a pod by creating it as a dry run.
+def try_pod(client: RepairClient, body: JSON) -> JSON:
+    """Check a pod by creating it as a dry run. Returns the manifest that was admitted.
 
     Raises ApiError if it is rejected, and InvalidValue if the kubelet could kill other pods for it.
     """
-    admitted = client.create_pod(body, dry_run=True)
+    try:
+        admitted = client.create_pod(body, dry_run=True)
+    except ApiForbidden as error:
+        # A quota wants amounts. They are not sent at first: a LimitRange's minimum refuses zero.
+        if "must specify" not in str(error) or not pauses.is_placeholder(body):
+            raise
+        body = pauses.with_zero_amounts(body)
+        admitted = client.create_pod(body, dry_run=True)
     if body["spec"].get("nodeName"):  # no scheduler checks that the pod fits
         pauses.check_harmless(admitted)
+    return body
 
 
 def _create_pod(client: RepairClient, action: CreatePod) -> JSON:
-    try_pod(client, action.body)  # first, so that a rejected pod leaves no claim behind
+    body = try_pod(client, action.body)  # first, so that a rejected pod leaves no claim behind
     if action.claim:
         client.create_claim(action.claim)
-    return client.create_pod(action.body)
+    return client.create_pod(body)

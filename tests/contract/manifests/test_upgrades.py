@@ -230,6 +230,24 @@ def test_reboot_requests_cannot_be_turned_off_while_a_node_has_one(cluster):
     upgrade(cluster, "new", operator=REPAIR)
 
 
+def test_repair_cannot_be_turned_off_while_a_guard_exists(cluster):
+    upgrade(cluster, "new", operator=REPAIR | {"priorityClassName": "system-cluster-critical"})
+    pods = "/api/v1/namespaces/dragoman-repair/pods"
+    metadata = {"name": "r-guard", "labels": {"dragoman.internal/role": "guard"}}
+    spec = {"priorityClassName": "dragoman-operator", "containers": [{"name": "c", "image": "c"}]}
+    guard = {"metadata": metadata, "spec": spec}
+    wait_for("the guard", lambda: cluster.api("POST", pods, guard), forgiving=(ApiError,))
+    upgrade(cluster, "newer", operator=REPAIR)
+
+    for operator in ({"repair": {"enabled": False, "namespace": "other"}}, {"enabled": False}):
+        with pytest.raises(ClusterError, match="the guard dragoman-repair/r-guard") as refused:
+            upgrade(cluster, "new", operator=operator)
+
+    (advice,) = re.findall(r"kubectl (delete pod .*guard)", str(refused.value))
+    cluster.kubectl(*shlex.split(advice))
+    upgrade(cluster, "new", operator={"repair": {"enabled": False}})
+
+
 def test_overlays_are_upgraded_and_moved_to_helm_and_upgraded(cluster, released, tmp_path):
     others = ("operator", "cluster-publisher")
     components = ["operator-repair"]

@@ -208,13 +208,14 @@ def test_a_pod_runs_until_the_command_from_doctor_approves_its_card(node):
 def test_one_approval_drains_all_waiting_cards_before_the_reboot(node):
     node.create_policy(maxUnavailable=2)
     node.fail(LOST, LOST, RESET)
+    node.cluster.api("DELETE", f"/api/v1/namespaces/{node.name}/pods/on-gpu-0")
     node.cards[0].published = False
     node.publish()
     assert not node.asks_for_reboot()
 
     approved = node.approve(node.cards[0].uuid)
     assert f"node {node.name} needs a reboot" in approved.err
-    for number in range(3):
+    for number in (1, 2):
         assert f"{node.name}/on-gpu-{number}" in approved.err
     wait_for("the request", node.asks_for_reboot, LONG)
     assert node.remaining() == set()

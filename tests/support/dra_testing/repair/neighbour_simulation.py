@@ -18,6 +18,8 @@ class NeighbourSimulation(FleetSimulation):
         #: Further pods, which have no allocated claim.
         self.other_pods = []
         self.refused_roles = set()
+        #: Whether a ResourceQuota of CPU and memory covers the pods that only sleep.
+        self.has_quota = False
         super().__init__(cards, **options)
 
     def is_closed(self, node="node", labels=None):
@@ -69,6 +71,9 @@ class NeighbourSimulation(FleetSimulation):
     def create_pod(self, body, *, dry_run=False):
         if role_of(body) in self.refused_roles:
             raise ApiForbidden("exceeded quota")
+        (container, *_) = body["spec"]["containers"]
+        if self.has_quota and container["name"] == "sleep" and "resources" not in container:
+            raise ApiForbidden("failed quota: q: must specify limits.cpu for: sleep")
         priority_class = body["spec"].get("priorityClassName")
         if priority_class not in (None, "dragoman-operator", "system-node-critical"):
             raise ApiForbidden(f"no PriorityClass with name {priority_class} was found")

@@ -167,7 +167,7 @@ def test_a_scheduler_that_keeps_refilling_the_card_is_named_and_a_cordon_helps(w
     assert "run kubectl cordon node, and delete that pod" in message(cluster)
     cluster.cordoned.add("node")
     del cluster.pods_on[refill]
-    assert until_reset(cluster).sleepers() == []
+    assert until_reset(cluster).sleepers() == ["guard"]
     cluster.run_until_outcomes("Returned")
 
 
@@ -237,10 +237,28 @@ def test_the_priority_class_of_the_guard(setting, expected):
     assert guard["spec"].get("priorityClassName") == expected
 
 
-def test_a_cordon_takes_the_place_of_the_guard_until_the_uncordon():
-    cluster = until_reset(fail(beside_batch()))
+@pytest.mark.parametrize("has_pause", [False, True], ids=["no pause", "pause"])
+def test_on_a_cordoned_node_a_refused_guard_does_not_hold_up_the_reset(has_pause):
+    cluster = beside_batch(pauseClients=has_pause)
     cluster.cordoned.add("node")
-    cluster.run(4)
+    cluster.refused_roles.add("guard")
+    fail(cluster).run_until_outcomes("Returned")
+
+
+def test_a_quota_refuses_neither_the_guard_nor_the_pods_of_a_pause():
+    cluster = beside_batch(pauseClients=True)
+    cluster.has_quota = True
+    assert until_reset(fail(cluster)).sleepers() == ["guard"]
+    cluster.run_until_outcomes("Returned")
+
+
+def test_on_a_cordoned_node_the_guard_stands_only_for_the_reset():
+    cluster = beside_batch()
+    cluster.test_seconds = 20
+    cluster.cordoned.add("node")
+    fail(cluster).until(lambda: cluster.live("repair"))
+    assert cluster.sleepers() == ["guard"]
+    cluster.until(lambda: cluster.live("test"))
     assert cluster.sleepers() == []
     cluster.cordoned.clear()
     cluster.run(4)
