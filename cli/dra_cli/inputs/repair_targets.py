@@ -59,6 +59,8 @@ def find(
     if not named & cards.keys():
         raise InvalidValue(f"{name} is not published, so no pod can test it; see its driver's log")
     if len({device.driver for device in named}) > 1:
+        named = _with_policy(snapshot, named, existing) or named
+    if len({device.driver for device in named}) > 1:
         raise InvalidValue(f"several drivers publish {name}; add --driver")
     device = min(named & cards.keys())
     card = cards[device]
@@ -71,6 +73,15 @@ def find(
     whole_cards = {cards[item] for item in devices if cards[item].devices <= devices}
     twins = lookup.twins(list(filter(None, map(Selector.of_card, whole_cards))))
     return Target(card, device, devices | twins, policy, policy.spec)
+
+
+def _with_policy(
+    snapshot: ClusterSnapshot, devices: set[DeviceId], existing: Sequence[Policy]
+) -> set[DeviceId]:
+    """Returns those of the devices that a policy selects."""
+    published = (item for pool in snapshot.devices.pools() for item in pool.devices)
+    named = (item for item in published if item.id in devices)
+    return {item.id for item in named if any(_selects(policy, [item]) for policy in existing)}
 
 
 def _is_in(item: Selector, devices: set[DeviceId]) -> bool:

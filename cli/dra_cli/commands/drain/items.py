@@ -11,7 +11,13 @@ from dataclasses import astuple, replace
 
 from dra_cli.commands.drain import added_devices
 from dra_cli.commands.drain.derived_names import is_derived
-from dra_cli.inputs.named_devices import NamedDevices, has_address, is_card_of, stored_cards
+from dra_cli.inputs.named_devices import (
+    NamedDevices,
+    as_address,
+    has_address,
+    is_card_of,
+    stored_cards,
+)
 from dra_core.control.maintenance import Maintenance, Selector
 
 
@@ -27,7 +33,12 @@ def given_items(
     """
     drains = [drain for drain in existing if not drain.policy]
     items = _items_for(names, drains, lookup)
-    repeated = [drain for drain in drains if _is_repeated(drain, items, names, lookup)]
+    former = _former_items(names, items, lookup)
+    repeated = [
+        drain
+        for drain in drains
+        if _is_repeated(drain, items, names, lookup) or _has_former_items(drain, former)
+    ]
     if requested_name:
         repeated = [drain for drain in repeated if drain.name == requested_name]
     else:
@@ -54,6 +65,21 @@ def _items_for(
     return cards | new_items
 
 
+def _former_items(
+    names: Sequence[str], items: set[Selector], lookup: NamedDevices
+) -> set[Selector]:
+    """Returns the items as a stored drain without EXACT_ITEMS has them for the same names."""
+    addresses = list(filter(as_address, names))
+    kept = {item for item in items if not any(has_address(item, text) for text in addresses)}
+    return kept.union(*map(lookup.former_items, addresses)) if addresses else set()
+
+
+def _has_former_items(drain: Maintenance, former: set[Selector]) -> bool:
+    if drain.has_exact_items or not former:
+        return False
+    return set(added_devices.given(drain)) == former
+
+
 def _means_stored_card(name: str, stored: Sequence[Selector], lookup: NamedDevices) -> bool:
     """Returns whether to look a name up in the existing drains, and not among the devices.
 
@@ -70,13 +96,15 @@ def _means_stored_card(name: str, stored: Sequence[Selector], lookup: NamedDevic
 def _as_stored(item: Selector, stored: Sequence[Selector], lookup: NamedDevices) -> Selector:
     """Returns the item by which a drain has the same card already, or else ``item``.
 
-    The UUID in the item for an address can depend on how the card is partitioned.
+    The UUID in the item for an address can depend on how the card is partitioned. A stored item
+    can also lack the address.
     """
     if not item.address or item in stored:
         return item
     for other in stored:
         is_same_slot = replace(other, uuid=item.uuid) == item
-        if is_same_slot and lookup.selected([other]) == lookup.selected([item]):
+        lacks_address = other == replace(item, address="")
+        if (is_same_slot or lacks_address) and lookup.selected([other]) == lookup.selected([item]):
             return other
     return item
 

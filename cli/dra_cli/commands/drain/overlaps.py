@@ -1,4 +1,4 @@
-"""Warns if a drain leaves out another driver that publishes the same PCI device.
+"""Warns if a drain leaves out another driver that publishes the same PCI device, or its functions.
 
 The scheduler takes the devices of two drivers for different hardware, so the pods of the other
 driver keep running on a card that looks drained.
@@ -10,7 +10,8 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
-from dra_cli.inputs.named_devices import NamedDevices
+from dra_cli.commands.drain.derived_names import stem
+from dra_cli.inputs.named_devices import NamedDevices, as_address
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import counted, listed
 from dra_core.model.devices import DeviceId
@@ -44,6 +45,32 @@ def warnings(
     if len(overlaps) > _NODES_MAX:
         others = counted(len(overlaps) - _NODES_MAX, "more node")
         yield f"warning: the same holds on {others}; dra doctor lists them"
+
+
+def about_functions(
+    lookup: NamedDevices, selected: set[DeviceId], names: Collection[str], command: str
+) -> Iterator[str]:
+    """Yields a warning for each selected NIC whose virtual functions stay in service.
+
+    ``names`` are the command's arguments.
+    """
+    warned = 0
+    for node, address in sorted(lookup.places(selected)):
+        left_out = lookup.functions_at(node, address).certain - selected
+        if not left_out:
+            continue
+        warned += 1
+        if warned > _NODES_MAX:
+            continue
+        advice = f"{command} {address} --node {node}"
+        if address in map(as_address, names):  # the same command would find the same stored drain
+            advice += f" --name {stem(f'{node}-{address}-functions')}"
+        yield (
+            f"warning: the virtual functions {listed(sorted(map(str, left_out)))} of {address} "
+            f"stay in service; to cover them too, run: {advice}"
+        )
+    if warned > _NODES_MAX:
+        yield f"warning: the same holds for {counted(warned - _NODES_MAX, 'more NIC')}"
 
 
 def _devices_by_node(
