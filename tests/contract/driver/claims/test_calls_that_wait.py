@@ -284,9 +284,7 @@ def test_a_cancelled_call_skips_all_of_its_queued_claims(node):
         running = pool.submit(node.prepare, slow)
         wait_for("the vendor is called", node.harness.calls)
         with node.harness.kubelet().preparing(*queued):
-            wait_for(
-                "all wait", lambda: all(node.harness.checkpoint(c.uid).exists() for c in queued)
-            )
+            driver.wait_for("claim operation waits", count=3)
         node.harness.kubelet().unprepare()  # by now the driver has seen the end of the call
         open_barrier(barrier)
         assert running.result() == ""
