@@ -235,7 +235,7 @@ def test_repair_cannot_be_turned_off_while_a_guard_exists(cluster):
     pods = "/api/v1/namespaces/dragoman-repair/pods"
     metadata = {"name": "r-guard", "labels": {"dragoman.internal/role": "guard"}}
     spec = {"priorityClassName": "dragoman-operator", "containers": [{"name": "c", "image": "c"}]}
-    guard = {"metadata": metadata, "spec": spec}
+    guard = {"metadata": metadata, "spec": spec | {"schedulerName": "none"}}
     wait_for("the guard", lambda: cluster.api("POST", pods, guard), forgiving=(ApiError,))
     upgrade(cluster, "newer", operator=REPAIR)
 
