@@ -285,8 +285,10 @@ def test_the_advice_for_a_card_that_is_refilled_lets_the_repair_finish(node):
         node.wait_sleepers()
         node.cluster.kubectl("cordon", node.name)
         node.cluster.kubectl("delete", "pods", "-l", "app=train")
+        node.wait_reset()
+        assert node.sleepers() == ["guard"]
         node.end_reset()
-        assert node.sleepers() == []
+        node.wait_sleepers()
         node.wait_phase("gpu-2", "Returned")
     node.cluster.kubectl("uncordon", node.name)
     node.wait_available("train")
@@ -329,7 +331,7 @@ def test_kubectl_drain_needs_no_force_for_the_guard(node):
     with node.operator():
         node.end_reset()
         node.wait_phase("gpu-3", "Testing")
-        assert node.sleepers() == []
+        node.wait_sleepers()
         node.wait_phase("gpu-3", "Returned")
 
 
