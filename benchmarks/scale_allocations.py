@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 
 from scale_repairs import check_log, metric
 
-from dra_operator.controllers.allocation_metrics import SERIES_MAX
 from dra_testing.objects import builders
 from dra_testing.operator.bulk_objects import DRIVER, GROUP, Requests
 from dra_testing.operator.operator_process import Operator
@@ -16,6 +16,7 @@ from testcluster.polling import wait_for
 
 NAMESPACE = "default"
 SCRAPES = 5
+_IDLE_SECONDS = 5.0
 
 
 def allocate(requests: Requests, claims: int, devices: int) -> None:
@@ -58,19 +59,19 @@ def measure(cluster: Cluster, folder: Path) -> tuple[float, float, float]:
     return seconds, without, with_series
 
 
-def _has_measured_all(operator: Operator) -> bool:
-    """A new operator leaves out the claims whose slices it has not decoded yet."""
-    series = operator.get("/metrics")[1].count("\ndra_operator_device_allocated{")
-    return series == SERIES_MAX or (
-        series > 0 and not metric(operator, "device_allocations_omitted")
-    )
+def _is_idle(operator: Operator) -> bool:
+    """A new operator first decodes all slices, to count cards and to measure their shares."""
+    before = process_figures.processor(operator.pid)
+    time.sleep(_IDLE_SECONDS)
+    return process_figures.processor(operator.pid) - before < 0.04 * _IDLE_SECONDS
 
 
 def _scrape(cluster: Cluster, log: Path, *flags: str) -> tuple[float, float]:
     with Operator(cluster, log, "--mode=observe", "--no-leader-election", *flags) as operator:
         wait_for("the operator is ready", lambda: operator.get("/readyz")[0] == 200, 600)
+        wait_for("the operator is idle", lambda: _is_idle(operator), 900)
         if flags:
-            wait_for("the series", lambda: _has_measured_all(operator), 600, interval=2)
+            wait_for("the series", lambda: metric(operator, "device_allocated{"), 60)
         before = process_figures.processor(operator.pid)
         for _ in range(SCRAPES):
             operator.get("/metrics")

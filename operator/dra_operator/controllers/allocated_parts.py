@@ -6,23 +6,26 @@ replica follows the claims, so that a new leader knows them too.
 
 from __future__ import annotations
 
+import functools
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from dra_core.cluster import card_shares
 from dra_core.cluster.card_shares import UNKNOWN, Part
 from dra_core.model.claims import AllocationResult
 from dra_core.model.reduced import ClaimInUse, SliceTaints
-from dra_operator.cache.pools import PoolId, StoredPool, StoredSlice
+from dra_operator.cache.pools import PoolId, StoredPool
 from dra_operator.cache.store import Change, Store
 from dra_operator.process.error_boundary import ErrorBoundary
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, SLICES
 
 NAME: Final = "allocation metrics"
+#: How many decoded pools an update keeps. A claim can have devices of several.
+_POOLS_DECODED: Final = 32
 
 
 class _Measured(NamedTuple):
@@ -31,9 +34,10 @@ class _Measured(NamedTuple):
     parts: Sequence[Part]
 
 
-class _Layout(NamedTuple):
-    slices: Sequence[StoredSlice]
-    parts: Mapping[str, Part]
+class _Due(NamedTuple):
+    claim: ClaimInUse
+    #: Those of its pools that were complete, as they were at its allocation.
+    pools: Mapping[PoolId, StoredPool]
 
 
 class AllocatedParts:
@@ -46,11 +50,9 @@ class AllocatedParts:
         # The store's lock guards the fields below.
         #: By claim UID.
         self._measured: dict[str, _Measured] = {}
-        #: The claims to measure, each with the complete pools as they were at its allocation.
-        self._due: dict[str, tuple[ClaimInUse, Mapping[PoolId, StoredPool]]] = {}
+        self._due: dict[str, _Due] = {}
         #: For each pool, the claims that have a device which was not in it.
         self._waiting: defaultdict[PoolId, dict[str, ClaimInUse]] = defaultdict(dict)
-        self._layouts: dict[PoolId, _Layout] = {}
         store.subscribe(NAME, self._changed, CLAIMS, SLICES)
 
     def of(self, claim: ClaimInUse) -> Sequence[Part] | None:
@@ -77,22 +79,20 @@ class AllocatedParts:
             self._queue(claim)
 
     def _pool_changed(self, pool: PoolId) -> None:
-        if not self._store.cluster.is_published(pool):
-            self._layouts.pop(pool, None)
-        elif pool in self._waiting and self._store.cluster.pool(pool).is_complete:
+        if pool in self._waiting and self._store.cluster.pool(pool).is_complete:
             for claim in self._waiting.pop(pool).values():
                 self._queue(claim)
 
     def _queue(self, claim: ClaimInUse) -> None:
-        _, earlier = self._due.get(claim.uid, (claim, {}))
-        complete = dict(earlier)
+        earlier = self._due.get(claim.uid)
+        complete = dict(earlier.pools) if earlier else {}
         for pool_id in _pools_of(claim):
             pool = self._store.cluster.pool(pool_id)
             if pool.is_complete:
                 complete[pool_id] = pool
             if not _has_devices(pool, claim):
                 self._waiting[pool_id][claim.uid] = claim
-        self._due[claim.uid] = claim, complete
+        self._due[claim.uid] = _Due(claim, complete)
 
     def update(self, seconds: float) -> bool:
         """Measure new allocations for about this long. Returns whether none is left."""
@@ -101,11 +101,15 @@ class AllocatedParts:
             return False
         try:
             with self._store.lock:
-                due = list(self._due.items())
-            for uid, entry in due:
+                due = list(self._due.values())
+            # The claims of a pool come together, so that its slices are decoded once.
+            due.sort(key=lambda entry: sorted(entry.pools))
+            layout_of = functools.lru_cache(_POOLS_DECODED)(self._layout)
+            for entry in due:
                 if time.monotonic() > deadline:
                     return False
-                measured = self._measure(*entry)
+                measured = self._measure(*entry, layout_of)
+                uid = entry.claim.uid
                 with self._store.lock:
                     if self._due.get(uid) is entry:
                         del self._due[uid]
@@ -114,8 +118,13 @@ class AllocatedParts:
         finally:
             self._updating.release()
 
-    def _measure(self, claim: ClaimInUse, pools: Mapping[PoolId, StoredPool]) -> _Measured:
-        layouts = {pool_id: self._layout(pool) for pool_id, pool in pools.items()}
+    def _measure(
+        self,
+        claim: ClaimInUse,
+        pools: Mapping[PoolId, StoredPool],
+        layout_of: Callable[[StoredPool], Mapping[str, Part]],
+    ) -> _Measured:
+        layouts = {pool_id: layout_of(pool) for pool_id, pool in pools.items()}
         parts = list(self.of(claim) or [UNKNOWN] * len(claim.results))
         for index, result in enumerate(claim.results):
             if parts[index] is UNKNOWN:
@@ -124,18 +133,11 @@ class AllocatedParts:
         return _Measured(claim.results, tuple(parts))
 
     def _layout(self, pool: StoredPool) -> Mapping[str, Part]:
-        layout = self._layouts.get(pool.id)
-        if layout and layout.slices == pool.current:
-            return layout.parts
-        parts: Mapping[str, Part] = {}
         with ErrorBoundary(self._metrics, NAME, pool="/".join(pool.id)):
             devices = [device for item in pool.current for device in item.devices()]
             counter_sets = [found for item in pool.current for found in item.summary.counter_sets]
-            parts = card_shares.parts(devices, counter_sets)
-        with self._store.locked() as cluster:
-            if cluster.is_published(pool.id):
-                self._layouts[pool.id] = _Layout(pool.current, parts)
-        return parts
+            return card_shares.parts(devices, counter_sets)
+        return {}
 
 
 def _pools_of(claim: ClaimInUse) -> set[PoolId]:
