@@ -15,6 +15,7 @@ from dra_core.model.health import UnhealthyResource
 from dra_core.wire import reduced
 from dra_operator.cache.cluster import ClusterCache
 from dra_testing.objects import builders
+from dra_testing.programs import work
 from dra_testing.programs.command_line import dra
 
 NVIDIA = "gpu.nvidia.com"
@@ -179,3 +180,18 @@ def test_the_name_of_a_device_includes_its_copies(name, drained) -> None:
     made = ClusterSnapshot(whole=True)
     made.add([resource_slice("n", *map(device, ("fuse", "fuse-share-7", "kvm-share-1")))])
     assert [item.device for item in NamedDevices(made, "", "").selectors([name])] == drained
+
+
+@pytest.mark.parametrize("name", ["n{}/gpu-0", "GPU-{}"], ids=["name", "UUID"])
+def test_each_further_name_costs_the_same_in_a_larger_cluster(name) -> None:
+    def steps(nodes):
+        made = ClusterSnapshot(whole=True)
+        made.add(
+            resource_slice(f"n{n}", builders.device("gpu-0", {"uuid": f"GPU-{n}"}))
+            for n in range(nodes)
+        )
+        known = NamedDevices(made, "", "")
+        known.find(name.format(0))
+        return work.steps(lambda: known.find(name.format(1)))
+
+    assert steps(100) < 2 * steps(10)
