@@ -205,6 +205,13 @@ def _run_checks(
         return list(checks.examine(view))
 
 
+def _only_events(snapshot: ClusterSnapshot) -> ClusterSnapshot:
+    events = ClusterSnapshot(whole=True)
+    events.add(snapshot.objects.get("Event", {}).values())
+    events.unlisted = snapshot.unlisted
+    return events
+
+
 def _check_live_cluster(
     connection: dict[str, object], namespace: str | None, min_age: int, notices: list[str]
 ) -> tuple[ApiFacts, list[Finding]]:
@@ -216,16 +223,24 @@ def _check_live_cluster(
         return server, api_findings
     has_status = autoscaler.has_status_config_map(client)
 
-    def read(notices: list[str]) -> list[Finding]:
+    def read(notices: list[str], earlier: ClusterSnapshot | None = None) -> ClusterSnapshot:
         snapshot = ClusterSnapshot(whole=True, now=datetime.now(UTC))
-        snapshots.read_all(client, snapshot, namespace or context_namespace, notices.append)
+        snapshots.read_all(
+            client, snapshot, namespace or context_namespace, notices.append, earlier
+        )
+        return snapshot
+
+    def check(snapshot: ClusterSnapshot, notices: list[str]) -> list[Finding]:
         return _run_checks(snapshot, server, min_age, notices, has_autoscaler_status=has_status)
 
-    findings = read(notices)
+    snapshot = read(notices)
+    findings = check(snapshot, notices)
     if any(finding.severity is not Severity.INFO for finding in findings):
         # Some objects may have changed while the others were read.
         time.sleep(_PAUSE)
         first = {(finding.code, finding.subject) for finding in findings}
         # The notices of the second reading are dropped, because they would repeat the first ones.
-        findings = [item for item in read([]) if (item.code, item.subject) in first]
+        snapshot = _only_events(snapshot)  # frees the memory of the rest
+        snapshot = read([], snapshot)
+        findings = [item for item in check(snapshot, []) if (item.code, item.subject) in first]
     return server, api_findings + findings

@@ -29,6 +29,7 @@ from dra_core.wire.pods import is_deleting, node_of, phase_of
 from dra_core.workloads import custom_workloads, workloads
 from dra_service import help_pages
 from dra_service.kube import snapshots
+from dra_service.kube.wanted_events import WantedEvents
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
@@ -145,8 +146,10 @@ def explain(
         with cluster.valid(", ".join(map(str, named)) or "the pods"):
             pods = _waiting_pods(objects, scope, labels, snapshot)
             if client:
-                cluster.read_about(client, snapshot, [*pods, *objects], terminal.notice)
-                cluster.read_deadlines(client, snapshot, objects)
+                events = WantedEvents()
+                cluster.want_deadlines(events, snapshot, objects)
+                cluster.read_about(client, snapshot, [*pods, *objects], terminal.notice, events)
+                cluster.read_announced_drains(client, snapshot)
                 snapshots.read_for_new_pods(client, snapshot, map(namespace_of, [*pods, *objects]))
             with terminal.progress("explaining"):
                 results = [_explain(item, snapshot) for item in objects]
