@@ -15,7 +15,7 @@ import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from functools import partial
-from itertools import takewhile
+from itertools import product, takewhile
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -97,15 +97,18 @@ class Run(NamedTuple):
     seconds: float
     mebibytes: float
     output: str
+    #: What it has asked of a replayed server.
+    requests: str = ""
 
     def __str__(self) -> str:
-        return f"{self.seconds:.2f} s, {self.mebibytes:,.0f} MiB"
+        return f"{self.seconds:.2f} s, {self.mebibytes:,.0f} MiB{self.requests}"
 
 
 def cases(size: Size) -> Iterator[Case]:
     used = f" {size.nodes * USED_CARDS} used"
     too_few = "no node has more than 2 available"
     yield Case("devices", used, ("ResourceSlice", "ResourceClaim", "Pod"))
+    yield Case("devices --by namespace", "CARDS", ("ResourceSlice", "ResourceClaim", "Pod"))
     yield Case("devices --node node-0", f" {USED_CARDS} used", ("ResourceSlice", "ResourceClaim"))
     yield Case("explain team-0/queued-0", too_few)
     yield Case("explain -A", f"{WAITING_JOBS} pods wait for devices")
@@ -136,6 +139,17 @@ def measure(words: Sequence[str], folder: Path, rounds: int) -> Run:
             raise SystemExit(f"{' '.join(words)} failed: {done.stdout[-1000:]}{done.stderr}")
         runs.append(Run(float(seconds), float(mebibytes), done.stdout))
     return min(runs)
+
+
+def measure_with_requests(words: Sequence[str], served: Served) -> Run:
+    """Also counts the requests, and those among them that begin a list of all Events."""
+    log = served.replay.requests if served.replay else []
+    log.clear()
+    run = measure(words, served.folder, 1)
+    if not log:
+        return run
+    lists = sum(line.startswith("GET /api/v1/events") and "continue=" not in line for line in log)
+    return run._replace(requests=f", {len(log)} requests, Events {lists} times")
 
 
 def write_workloads(folder: Path) -> None:
@@ -192,8 +206,14 @@ def report_waiting(folder: Path, earlier: Sequence[str], progress: Progress) -> 
 def report_fabric(folder: Path, earlier: Sequence[str]) -> None:
     """Simulates one replica on nodes that share all devices, four for each node."""
     lines = []
-    for nodes in (30, 300):
-        items = [small_clusters.template(), small_clusters.workload()]
+    gpu = {"name": "gpu", "deviceClassName": builders.GPU}
+    absent = gpu | {"name": "large", "selectors": builders.selectors("false")}
+    requests = {
+        "": builders.request("gpu"),
+        ", firstAvailable": {"name": "gpu", "firstAvailable": [absent, gpu]},
+    }
+    for nodes, (name, request) in product((30, 300), requests.items()):
+        items = [small_clusters.template(request), small_clusters.workload()]
         items += (item for number in range(nodes) for item in small_clusters.node(f"n{number}"))
         for number in range(nodes // 10):
             devices = (builders.device(f"gpu-{index}") for index in range(40))
@@ -206,7 +226,7 @@ def report_fabric(folder: Path, earlier: Sequence[str]) -> None:
         run = measure([*DRA, *arguments], folder, 3)
         if "1 of 1 replica would run" not in run.output:
             raise SystemExit(f"dra simulate is wrong beside a fabric: {run.output[:1000]}")
-        lines.append([f"{nodes} nodes", str(run)])
+        lines.append([f"{nodes} nodes{name}", str(run)])
         if earlier:
             lines.append(["  earlier", str(measure([*earlier, *arguments], folder, 1))])
     table("dra simulate: one replica beside a fabric", ["", "processor time, memory"], lines)
@@ -238,7 +258,7 @@ def best_of_rounds(
         for case in cases(served.size):
             progress.say(f"dra {case.arguments} …")
             starts[case.source].append(measure(start[case.source], served.folder, 1))
-            run = measure([*DRA, *case.arguments.split()], served.folder, 1)
+            run = measure_with_requests([*DRA, *case.arguments.split()], served)
             if case.expected not in run.output:
                 end = run.output[-1000:]
                 raise SystemExit(f"dra {case.arguments} lacks {case.expected!r}: {end}")
@@ -260,7 +280,7 @@ def rows(
         memory_ratio = (run.mebibytes - fixed.mebibytes) / parsed["ResourceSlice"].mebibytes
         yield [f"dra {case.arguments}", str(run), f"{time_ratio:.1f}", f"{memory_ratio:.1f}"]
         if earlier:
-            before = measure([*earlier, *case.arguments.split()], served.folder, 1)
+            before = measure_with_requests([*earlier, *case.arguments.split()], served)
             answer = "the same answer" if before.output == run.output else "another answer"
             yield [f"  {earlier_release.COMMIT}: {answer}", str(before), "", ""]
     for name, parsing in parsed.items():
@@ -332,7 +352,7 @@ def main() -> int:
         report_waiting(folder, earlier, progress)
         with served_clusters.serve("1", progress) as one_node:
             for cluster in clusters:
-                with served_clusters.serve(cluster, progress) as served:
+                with served_clusters.serve(cluster, progress, has_events=True) as served:
                     report(served, one_node, earlier, progress)
     return 0
 

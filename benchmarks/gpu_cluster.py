@@ -18,6 +18,7 @@ from gpu_fleet import CARDS, DRIVER, JSON
 PODS_PER_NODE = 30
 USED_CARDS = 6
 WAITING_JOBS = 40
+EVENTS_PER_NODE = 200
 HOSTNAME = "kubernetes.io/hostname"
 _DAEMONS = 8
 _TEAMS = 30
@@ -34,7 +35,17 @@ KINDS = {
     "ResourceSlice": (_DRA, "resourceslices"),
     "Pod": ("v1", "pods"),
     "ResourceClaim": (_DRA, "resourceclaims"),
+    "Event": ("v1", "events"),
 }
+#: The type and reason of a node's Events, in turn. Those of other operators are the last two.
+_EVENTS = (
+    *(("Normal", reason) for reason in ("Scheduled", "Pulling", "Pulled", "Created", "Started")),
+    ("Normal", "Killing"),
+    ("Warning", "Unhealthy"),
+    ("Normal", "SuccessfulCreate"),
+    ("Normal", "Reconciled"),
+    ("Warning", "PolicyViolation"),
+)
 #: The class and number of devices of each ResourceClaimTemplate.
 _TEMPLATES = {
     "partition": (_MIG_CLASS, 1),
@@ -48,6 +59,7 @@ _TEMPLATES = {
 class Size:
     nodes: int
     dynamic_mig: bool
+    has_events: bool = False
 
     @property
     def devices(self) -> int:
@@ -89,6 +101,8 @@ def _objects(size: Size) -> Iterator[JSON]:
         for item in gpu_fleet.slices(node, dynamic_mig=size.dynamic_mig):
             yield _object("ResourceSlice", item["metadata"]["name"], spec=item["spec"])
         yield from _workloads(node, size)
+        if size.has_events:
+            yield from (_event(node, number) for number in range(EVENTS_PER_NODE))
     for number in range(WAITING_JOBS):
         pod = _pod("Job", f"queued-{number}", f"queued-{number}", _team(number))
         claim = _add_claim(pod, "gpus-8" if number % 3 else "gpus-4")
@@ -112,6 +126,19 @@ def _workloads(node: int, size: Size) -> Iterator[JSON]:
     for number in range(PODS_PER_NODE - USED_CARDS - _DAEMONS):
         owner = f"web{number}-{node // 5}-5d4f8"
         yield _pod("ReplicaSet", owner, f"{owner}-{node}", _team(node // 5 + number), host)
+
+
+def _event(node: int, number: int) -> JSON:
+    """An Event about a pod that has ended within the last hour."""
+    kind, reason = _EVENTS[number % len(_EVENTS)]
+    pod = f"batch-{node}-{number // len(_EVENTS)}"
+    namespace = _team(node + number // len(_EVENTS))
+    about = {"apiVersion": "v1", "kind": "Pod", "namespace": namespace, "name": pod}
+    source = {"component": "kubelet", "host": gpu_fleet.node_name(node)}
+    event = _object("Event", f"{pod}.{number}", namespace, involvedObject=about, source=source)
+    message = f'{reason} container main with the image "example.com/batch:{_digest(pod)}"'
+    times = {"firstTimestamp": _TIME, "lastTimestamp": _TIME, "count": 1}
+    return event | {"type": kind, "reason": reason, "message": message, **times}
 
 
 def _team(number: int) -> str:

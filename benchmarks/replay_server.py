@@ -49,6 +49,9 @@ def _stored(item: JSON) -> _Stored:
         "spec.driver": spec.get("driver", ""),
         "spec.unschedulable": "false",
         "status.phase": item.get("status", {}).get("phase", ""),
+        "reason": item.get("reason", ""),
+        "involvedObject.kind": item.get("involvedObject", {}).get("kind", ""),
+        "involvedObject.name": item.get("involvedObject", {}).get("name", ""),
     }
     return _Stored(fields, _encode(item))
 
@@ -63,6 +66,8 @@ class ReplayServer(ThreadingHTTPServer):
         self.objects: dict[str, list[_Stored]] = defaultdict(list)
         for item in items:
             self.objects[item["kind"]].append(_stored(item))
+        #: The last selection, which each further page of its list needs again.
+        self.selected: tuple[tuple[str, str], list[bytes]] = (("", ""), [])
         self.pod_events: list[bytes] = []
         self.changed = threading.Condition()
         #: The method and URL of each request.
@@ -103,6 +108,8 @@ class _Handler(BaseHTTPRequestHandler):
         match = _PATH.fullmatch(url.path)
         namespace, plural, name = match.groups("") if match else ("", "", "")
         kind = _KINDS.get(plural)
+        if kind not in self.server.objects:
+            kind = None
         # The programs select by label only the objects that they have made themselves.
         if self.command != "GET" or kind is None or "labelSelector" in query:
             self._pass_on()
@@ -121,10 +128,15 @@ class _Handler(BaseHTTPRequestHandler):
     def _select(self, kind: str, namespace: str, selector: str) -> list[bytes]:
         if namespace:
             selector += f",metadata.namespace={namespace}"
+        asked, texts = self.server.selected
+        if asked == (kind, selector):
+            return texts
         items = self.server.objects[kind]
         for field, negation, value in re.findall(r"([\w.]+)(!?)=([^,]*)", selector):
             items = [item for item in items if (item.fields[field] == value) != bool(negation)]
-        return [item.text for item in items]
+        texts = [item.text for item in items]
+        self.server.selected = (kind, selector), texts
+        return texts
 
     def _page(self, kind: str, selected: list[bytes], query: dict[str, str]) -> bytes:
         first = int(query.get("continue", 0))

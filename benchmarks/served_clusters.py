@@ -87,10 +87,10 @@ def chosen(default: str) -> list[str]:
 
 
 @contextmanager
-def serve(name: str, progress: Progress) -> Iterator[Served]:
+def serve(name: str, progress: Progress, *, has_events: bool = False) -> Iterator[Served]:
     match = _CLUSTER.fullmatch(name)
     assert match
-    size = Size(int(match["nodes"]), dynamic_mig=bool(match["mig"]))
+    size = Size(int(match["nodes"]), dynamic_mig=bool(match["mig"]), has_events=has_events)
     progress.say(f"making {size} …")
     with tempfile.TemporaryDirectory() as folder:
         if match["real"]:
@@ -103,7 +103,7 @@ def _replayed(size: Size, folder: Path) -> Iterator[Served]:
     with Sandbox.start(f"bench-{os.getpid()}-{size.nodes}") as sandbox:
         behind = Api(sandbox.url)
         with ReplayServer(gpu_cluster.objects(size), behind) as replay:
-            for namespace in replay.objects["Namespace"]:  # for Events
+            for namespace in replay.objects["Namespace"]:  # for the Events that a program writes
                 metadata = {"name": namespace.fields["metadata.name"]}
                 behind.ok("POST", path_of("Namespace"), {"metadata": metadata})
             kubeconfig = folder / "kubeconfig"
