@@ -1,6 +1,6 @@
 """``make bench NAME=commands``: processor time and memory of ``dra``, on objects of real size.
 
-``CLUSTERS=…`` selects the clusters. With ``AGAINST=COMMIT``, that commit runs each command, too.
+``CLUSTERS=…`` runs only these clusters. With ``AGAINST=COMMIT``, that commit runs each command too.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from printed_table import table  # noqa: E402
 from served_clusters import LARGE_KINDS, Parsing, Served  # noqa: E402
 
 from dra_testing.objects import builders, small_clusters, waiting_workloads  # noqa: E402
-from dra_testing.programs import earlier_release  # noqa: E402
+from dra_testing.programs import earlier_release, process_figures  # noqa: E402
 from testcluster.progress import Progress  # noqa: E402
 
 CLUSTERS = "100 100-mig 100-mig-real 1000 1000-mig"
@@ -97,7 +97,7 @@ class Run(NamedTuple):
     seconds: float
     mebibytes: float
     output: str
-    #: What it has asked of a replayed server.
+    #: What it has asked of the server.
     requests: str = ""
 
     def __str__(self) -> str:
@@ -142,8 +142,13 @@ def measure(words: Sequence[str], folder: Path, rounds: int) -> Run:
 
 
 def measure_with_requests(words: Sequence[str], served: Served) -> Run:
-    """Also counts the requests, and those among them that begin a list of all Events."""
-    log = served.replay.requests if served.replay else []
+    """Also measures a real server, or counts the requests and those that list all Events."""
+    if not served.replay:
+        before = sum(map(process_figures.processor, served.pids))
+        run = measure(words, served.folder, 1)
+        seconds = sum(map(process_figures.processor, served.pids)) - before
+        return run._replace(requests=f", {seconds:.1f} s of the server and etcd")
+    log = served.replay.requests
     log.clear()
     run = measure(words, served.folder, 1)
     if not log:
@@ -347,9 +352,10 @@ def main() -> int:
         earlier: Sequence[str] = ()
         if earlier_release.COMMIT:
             earlier = earlier_release.program(earlier_release.unpack(folder), "dra_cli")
-        report_start(folder, earlier)
-        report_fabric(folder, earlier)
-        report_waiting(folder, earlier, progress)
+        if not os.environ.get("CLUSTERS"):
+            report_start(folder, earlier)
+            report_fabric(folder, earlier)
+            report_waiting(folder, earlier, progress)
         with served_clusters.serve("1", progress) as one_node:
             for cluster in clusters:
                 with served_clusters.serve(cluster, progress, has_events=True) as served:

@@ -22,7 +22,7 @@ from replay_server import ReplayServer
 
 from dra_sandbox.sandbox import Sandbox
 from dra_testing.operator.bulk_objects import Requests
-from testcluster import start
+from testcluster import processes, start
 from testcluster.api import Api
 from testcluster.progress import Progress
 from testcluster.record import Options
@@ -46,6 +46,8 @@ class Served:
     folder: Path
     #: None for a real API server.
     replay: ReplayServer | None = None
+    #: The processes of a real API server and its etcd.
+    pids: tuple[int, ...] = ()
 
     def __str__(self) -> str:
         return f"{self.size}, {'replayed' if self.replay else 'kube-apiserver'}"
@@ -117,7 +119,9 @@ def _real(size: Size, folder: Path, progress: Progress) -> Iterator[Served]:
     try:
         with closing(Requests(cluster)) as requests:
             _create_all(requests, size, progress)
-        yield Served(size, cluster.client, cluster.kubeconfig, folder)
+        files = map(cluster.layout.pid_file, ("kube-apiserver", "etcd"))
+        pids = tuple(found.pid for found in map(processes.read_pid_file, files) if found)
+        yield Served(size, cluster.client, cluster.kubeconfig, folder, pids=pids)
     finally:
         start.down(options.name, progress)
 
