@@ -703,7 +703,7 @@ ANSWERS = {
     "the Event of a quota": (
         "explain p",
         [*FULL, pod("p"), event("Pod", "p", "FailedResourceClaimCreation", EXCEEDED)],
-        [f"ResourceQuota gpus allows 4 devices of {GPU}; 4 are used, and the pod needs 1"],
+        [f"Kubernetes reported: {EXCEEDED}", "may have room by now"],
     ),
     "no whole device": (
         "explain p",
