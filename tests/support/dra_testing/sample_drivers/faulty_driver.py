@@ -96,9 +96,13 @@ def refuse_new_files(event, arguments):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
-if __name__ == "__main__":
+def shorten_timers():
     for timer, seconds in _TIMERS.items():
         mock.patch(timer, seconds).start()
     mock.patch("dra_service.process.backoff.Backoff.delay", return_value=0.3).start()
+
+
+if __name__ == "__main__":
+    shorten_timers()
     sys.addaudithook(refuse_new_files)
     raise SystemExit(api.main(profiles={"vendor": FaultyDriver, "serialized": SerializedDriver}))
