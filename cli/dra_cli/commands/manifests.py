@@ -20,7 +20,7 @@ def manifests(directory: Path) -> None:
 
     Use this command to install dragoman without a git checkout. DIRECTORY defaults to "dragoman",
     and must be new or empty. It also receives the Kustomize overlays, the repair recipes, the files
-    for kind, three example drivers, the source of the image, and the manual. The manual's commands
+    for kind, four example drivers, the source of the image, and the manual. The manual's commands
     work there as they do in a checkout.
 
     Examples:

@@ -11,6 +11,7 @@ import json
 import os
 import select
 import socket
+import stat
 import struct
 import subprocess
 import sys
@@ -28,6 +29,9 @@ ROOT, CDI, LOG = Path("/run/disk/kubelet"), Path("/run/cdi"), Path("/run/driver.
 _API_SERVER = "10.96.0.1", 443
 #: Requests of linux/vfio.h and sound/asound.h.
 _SET_IOMMU, _SET_CONTAINER, _GET_DEVICE, _CARD_INFO = 0x3B66, 0x3B68, 0x3B6A, 0x81785501
+#: Where the file of a VFIO device has the PCI configuration space.
+_CONFIG_SPACE = 7 << 40
+_holders = []
 
 plug_gadget, unplug_gadget, archive = gadgets.plug, gadgets.unplug, capture.archive
 
@@ -60,33 +64,45 @@ def forward(port):
 
 
 def start_driver(*arguments):
+    start_module("dra_driver", "--profile=host", *arguments)
+
+
+def start_module(module, *arguments):
     ROOT.mkdir(exist_ok=True)
-    command = [sys.executable, "-m", "dra_driver", "--profile=host", *arguments]
+    command = [sys.executable, "-m", module, *arguments]
     with LOG.open("a") as log:
         subprocess.Popen([*command, f"--kubelet-root={ROOT}", f"--cdi-dir={CDI}"], stderr=log)
 
 
-def kubelet(method, fields):
+def kubelet(method, fields, driver=DRIVER):
     """Returns the error of ``prepare`` or ``unprepare``."""
-    caller = Kubelet(ROOT / "plugins" / DRIVER / "dra.sock", Path())
+    caller = Kubelet(ROOT / "plugins" / driver / "dra.sock", Path())
     claim = Claim(*fields)  # JSON has turned it into a list
     return getattr(caller, method)(claim, timeout=120.0)[claim.uid].error
 
 
-def start_container(uid, name):
+def start_container(uid, name, driver=DRIVER):
     """Makes nodes as a runtime does. Returns their paths, or None if it would fail."""
     try:
-        devices = json.loads((CDI / f"k8s.{DRIVER}-claim_{uid}.json").read_text())["devices"]
+        devices = json.loads((CDI / f"k8s.{driver}-claim_{uid}.json").read_text())["devices"]
         nodes = [node for device in devices for node in device["containerEdits"]["deviceNodes"]]
-        found = {node["path"]: Path(node["hostPath"]).stat() for node in nodes}
+        found = {node["path"]: _mode_and_number(node) for node in nodes}
     except FileNotFoundError:
         return None
-    for path, status in found.items():
+    for path, (mode, number) in found.items():
         inside = _inside(name, path)
         inside.parent.mkdir(parents=True, exist_ok=True)
         inside.unlink(missing_ok=True)
-        os.mknod(inside, status.st_mode, status.st_rdev)
+        os.mknod(inside, mode, number)
     return list(found)
+
+
+def _mode_and_number(node):
+    if "hostPath" in node:
+        status = Path(node["hostPath"]).stat()
+        return status.st_mode, status.st_rdev
+    kind = {"b": stat.S_IFBLK, "c": stat.S_IFCHR}[node["type"]]
+    return kind | node["fileMode"], os.makedev(node["major"], node.get("minor", 0))
 
 
 def _inside(container, path):
@@ -122,17 +138,49 @@ def read_sound_card(container, path):
         return fcntl.ioctl(control, _CARD_INFO, bytes(376))[72:152].rstrip(b"\0").decode()
 
 
-def read_vfio(container, path):
-    """Returns the addresses of the functions that the group lets the container open."""
-    found = []
+@contextlib.contextmanager
+def _vfio_group(container, path):
     with _opened(container, "/dev/vfio/vfio") as vfio, _opened(container, path) as group:
         fcntl.ioctl(group, _SET_CONTAINER, struct.pack("i", vfio))
         fcntl.ioctl(vfio, _SET_IOMMU, 1)
+        yield group
+
+
+@contextlib.contextmanager
+def _vfio_device(group, address):
+    device = fcntl.ioctl(group, _GET_DEVICE, bytearray(f"{address}\0".encode()))
+    try:
+        yield device
+    finally:
+        os.close(device)
+
+
+def read_vfio(container, path):
+    """Returns the addresses of the functions that the group lets the container open."""
+    found = []
+    with _vfio_group(container, path) as group:
         for function in sorted(Path("/sys/bus/pci/drivers/vfio-pci").glob("0000:*")):
-            with contextlib.suppress(OSError):
-                os.close(fcntl.ioctl(group, _GET_DEVICE, bytearray(f"{function.name}\0".encode())))
+            with contextlib.suppress(OSError), _vfio_device(group, function.name):
                 found.append(function.name)
     return found
+
+
+def read_pci_ids(container, path, address):
+    """Returns the vendor and device IDs, as the card itself reports them."""
+    with _vfio_group(container, path) as group, _vfio_device(group, address) as device:
+        return "{:04x}:{:04x}".format(*struct.unpack("<HH", os.pread(device, 4, _CONFIG_SPACE)))
+
+
+def start_holder(container, path, address):
+    """Starts a process that has the device open, but not the file of its group."""
+    with _vfio_group(container, path) as group, _vfio_device(group, address) as device:
+        _holders.append(subprocess.Popen(["sleep", "1d"], pass_fds=[device]))
+
+
+def end_holder():
+    holder = _holders.pop()
+    holder.kill()
+    holder.wait()
 
 
 def main():

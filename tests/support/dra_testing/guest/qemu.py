@@ -73,6 +73,9 @@ DEVICES = {
     },
     "speaker": {"driver": "usb-audio", "port": "4", "audiodev": "sound"},
     **{f"card{n}": {"driver": "nvme", "bus": f"slot{n}", "serial": f"CARD{n}"} for n in (1, 2)},
+    # These two can be reset and are no storage. They take the slots of the two above.
+    "nic": {"driver": "e1000e", "bus": "slot1", "romfile": ""},
+    "rng": {"driver": "virtio-rng-pci", "bus": "slot2"},
 }
 
 

@@ -1,0 +1,376 @@
+"""Calls the driver in this process, on a made-up kernel."""
+
+import errno
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+from unittest import mock
+
+import pytest
+from dra_driver import api, testing
+
+from made_up_kernel import NETWORK_DRIVER, Kernel, refusal
+from vfio_driver import VfioDriver, pci
+
+Node = testing.Node[VfioDriver]
+
+NIC, CARD, SECOND = "0000:01:00.0", "0000:02:00.0", "0000:02:00.1"
+NIC_NAME, CARD_NAME = "pci-0000-01-00-0", "pci-0000-02-00-0"
+
+
+def boot(kernel: Kernel, first_group: int = 11) -> None:
+    """The network card has one function, and the other card has two."""
+    kernel.boot()
+    kernel.plug(NIC, first_group, NETWORK_DRIVER, kind="0x020000", vendor="0x8086", device="0x10d3")
+    kernel.plug(CARD, first_group + 1, "acme")
+    kernel.plug(SECOND, first_group + 1, "acme-audio")
+
+
+@pytest.fixture
+def kernel(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Kernel:
+    made = Kernel(tmp_path)
+    boot(made)
+    monkeypatch.setattr(pci, "store", made.store)
+    monkeypatch.setattr(pci, "open_group", made.open_group)
+    return made
+
+
+@pytest.fixture
+def node(kernel: Kernel, tmp_path: Path) -> Node:
+    return testing.Node(VfioDriver, tmp_path, kernel.options(NIC, CARD, SECOND))
+
+
+def prepared(node: Node, *devices: str) -> api.Claim:
+    claim = node.claim(*devices)
+    node.prepare(claim)
+    return claim
+
+
+def assert_with_host(kernel: Kernel) -> None:
+    assert [kernel.driver(a) for a in (NIC, CARD, SECOND)] == [NETWORK_DRIVER, "acme", "acme-audio"]
+    assert {kernel.override(address) for address in (NIC, CARD, SECOND)} == {"(null)"}
+
+
+def bring_up(kernel: Kernel) -> None:
+    (kernel.devices / NIC / "net/eth1/flags").write_text("0x1003\n")
+
+
+def test_it_offers_nothing_by_default(kernel: Kernel, tmp_path: Path) -> None:
+    assert testing.Node(VfioDriver, tmp_path, {"sys": str(kernel.sys)}).devices() == {}
+
+
+def test_a_mistyped_address_stops_the_driver(kernel: Kernel, tmp_path: Path) -> None:
+    with pytest.raises(api.InvalidValue, match=r"'01:00\.0' is not a PCI address"):
+        testing.Node(VfioDriver, tmp_path, kernel.options("01:00.0"))
+
+
+def test_a_device_is_a_whole_group(node: Node) -> None:
+    assert list(node.devices()) == [NIC_NAME, CARD_NAME]
+    assert node.devices()[NIC_NAME].attributes == {
+        "resource.kubernetes.io/pciBusID": NIC,
+        "resource.kubernetes.io/pcieRoot": "pci0000:00",
+        "resource.kubernetes.io/numaNode": 0,
+        "pciID": "8086:10d3",
+    }
+
+
+def test_a_bridge_in_the_group_stays_as_it_is(kernel: Kernel, node: Node) -> None:
+    kernel.plug("0000:00:07.0", 12, "pcieport", kind="0x060400")
+    prepared(node, CARD_NAME)
+    assert kernel.driver("0000:00:07.0") == "pcieport"
+
+
+def test_a_claim_gets_the_group_and_the_host_gets_it_back_clean(kernel: Kernel, node: Node) -> None:
+    claim = node.claim(CARD_NAME)
+    container = node.prepare(claim)
+    assert list(container.devices) == ["/dev/vfio/vfio", "/dev/vfio/12"]
+    assert container.env == {"VFIO_PCI_0000_02_00_0": f"{CARD},{SECOND}"}
+    assert kernel.driver(SECOND) == "vfio-pci"
+    kernel.memory(SECOND).write_text("secret")
+
+    node.unprepare(claim)
+
+    assert not kernel.memory(SECOND).exists()
+    assert_with_host(kernel)
+
+
+@pytest.mark.parametrize(("driver", "override"), [("", "(null)"), ("vfio-pci", "vfio-pci")])
+def test_a_card_without_a_host_driver_is_reset_and_left_so(
+    kernel: Kernel, node: Node, driver: str, override: str
+) -> None:
+    kernel.unplug(NIC)
+    kernel.plug(NIC, 11, driver, kind="0x020000", driver_override=override)
+    claim = prepared(node, NIC_NAME)
+    kernel.memory(NIC).write_text("secret")
+    node.unprepare(claim)
+    assert not kernel.memory(NIC).exists()
+    assert kernel.driver(NIC) == driver
+    assert kernel.override(NIC) == override
+
+
+def writes(name: str, text: str) -> Callable[[Kernel], object]:
+    return lambda kernel: (kernel.devices / NIC / name).write_text(text)
+
+
+def has_virtio_interface_up(kernel: Kernel) -> None:
+    bring_up(kernel)
+    (kernel.devices / NIC / "virtio3").mkdir()
+    (kernel.devices / NIC / "net").rename(kernel.devices / NIC / "virtio3/net")
+
+
+#: Each reason, with a change of the network card that leads to it.
+OBJECTIONS: dict[str, Callable[[Kernel], object]] = {
+    "0000:01:00.1 is in the IOMMU group": lambda kernel: kernel.plug("0000:01:00.1", 11),
+    "has no IOMMU group": lambda kernel: (kernel.devices / NIC / "iommu_group").unlink(),
+    "cannot be reset": lambda kernel: (kernel.devices / NIC / "reset").unlink(),
+    "cannot be reset, so": writes("reset_method", ""),
+    "is a storage controller": writes("class", "0x010802"),
+    "is a bridge": writes("class", "0x060400"),
+    "is the boot display": writes("boot_vga", "1"),
+    "has virtual functions": writes("sriov_numvfs", "2"),
+    "has the interface eth1": bring_up,
+    "eth1, which is up": has_virtio_interface_up,
+    "shows none of its interfaces": lambda kernel: shutil.rmtree(kernel.devices / NIC / "net/eth1"),
+}
+
+
+@pytest.mark.parametrize("reason", OBJECTIONS)
+def test_a_card_is_withheld(kernel: Kernel, node: Node, reason: str) -> None:
+    OBJECTIONS[reason](kernel)
+    assert list(node.devices()) == [CARD_NAME]
+    assert reason in node.pools()[0].problems[NIC]
+
+
+@pytest.mark.parametrize("reason", OBJECTIONS)
+def test_prepare_checks_the_card_again(kernel: Kernel, node: Node, reason: str) -> None:
+    claim = node.claim(NIC_NAME)
+    OBJECTIONS[reason](kernel)
+    with pytest.raises(api.PreparationFailed, match=reason):
+        node.prepare(claim)
+    assert_with_host(kernel)
+    assert "pools_changed" in node.calls
+
+
+def test_nothing_is_offered_without_the_module(kernel: Kernel, node: Node) -> None:
+    (kernel.drivers / "vfio-pci").rmdir()
+    assert node.devices() == {}
+    assert "needs the kernel module vfio-pci" in node.pools()[0].problems[NIC]
+
+
+def test_a_claimed_card_stays_published(kernel: Kernel, node: Node) -> None:
+    claim = prepared(node, NIC_NAME)
+    node.restart(kernel.options())
+    assert list(node.devices()) == [NIC_NAME]
+    assert "/dev/vfio/11" in node.prepare(claim).devices
+    node.unprepare(claim)
+    assert node.devices() == {}
+
+
+def test_a_function_that_joins_a_claimed_group_is_withheld(kernel: Kernel, node: Node) -> None:
+    newcomer = "0000:00:1f.0"
+    prepared(node, NIC_NAME)
+    node.restart(kernel.options(NIC, newcomer))
+    kernel.plug(newcomer, 11)
+    assert list(node.devices()) == [NIC_NAME]
+
+
+def test_admin_access_changes_nothing(kernel: Kernel, node: Node) -> None:
+    monitor = node.claim(NIC_NAME, admin_access=True)
+    assert node.prepare(monitor).devices == {}
+    assert_with_host(kernel)
+    prepared(node, NIC_NAME)
+    kernel.memory(NIC).write_text("results")
+    node.unprepare(monitor)
+    assert kernel.driver(NIC) == "vfio-pci"
+    assert kernel.memory(NIC).exists()
+
+
+def test_a_second_prepare_leaves_a_card_in_use_alone(kernel: Kernel, node: Node) -> None:
+    claim = node.claim(CARD_NAME)
+    first = node.prepare(claim)
+    kernel.memory(CARD).write_text("results")
+    node.restart()
+    with kernel.holding(CARD):
+        assert node.prepare(claim) == first
+    assert kernel.memory(CARD).exists()
+
+
+def fails_at(kernel: Kernel, number: int, error: BaseException) -> Callable[[Path, str], None]:
+    """Returns a `pci.store` that raises instead of making the write with this number."""
+    made = []
+
+    def store(file: Path, text: str) -> None:
+        made.append(file)
+        if len(made) == number:
+            raise error
+        kernel.store(file, text)
+
+    return store
+
+
+@pytest.mark.parametrize("write", range(1, 7))
+def test_a_kill_at_any_write_of_prepare_is_undone(kernel: Kernel, node: Node, write: int) -> None:
+    claim = node.claim(CARD_NAME)
+    dying = mock.patch.object(pci, "store", fails_at(kernel, write, SystemExit()))
+    with dying, pytest.raises(SystemExit):
+        node.prepare(claim)
+    node.restart(kill=True)
+    assert CARD_NAME in node.devices()
+    assert "/dev/vfio/12" in node.prepare(claim).devices
+    node.unprepare(claim)
+    assert_with_host(kernel)
+
+
+@pytest.mark.parametrize("write", range(1, 9))
+def test_a_kill_at_any_write_of_unprepare_is_made_up(
+    kernel: Kernel, node: Node, write: int
+) -> None:
+    claim = prepared(node, CARD_NAME)
+    kernel.memory(SECOND).write_text("secret")
+    dying = mock.patch.object(pci, "store", fails_at(kernel, write, SystemExit()))
+    with dying, pytest.raises(SystemExit):
+        node.unprepare(claim)
+    node.restart(kill=True)
+    assert node.health()[CARD_NAME].state == "Healthy"
+    node.unprepare(claim)
+    assert not kernel.memory(SECOND).exists()
+    assert_with_host(kernel)
+
+
+def test_a_refused_bind_gives_all_functions_back(kernel: Kernel, node: Node) -> None:
+    refusing = mock.patch.object(pci, "store", fails_at(kernel, 6, refusal(errno.EINVAL)))
+    with refusing, pytest.raises(api.PreparationFailed, match="vfio-pci/bind: Invalid argument"):
+        prepared(node, CARD_NAME)
+    assert_with_host(kernel)
+
+
+def test_a_card_whose_reset_fails_does_not_return(kernel: Kernel, node: Node) -> None:
+    claim = prepared(node, NIC_NAME)
+    refusing = mock.patch.object(pci, "store", fails_at(kernel, 1, refusal(errno.ENOTTY)))
+    with refusing, pytest.raises(api.PreparationFailed, match="reset"):
+        node.unprepare(claim)
+    assert kernel.driver(NIC) == "vfio-pci"
+
+
+def test_a_card_that_a_process_holds_returns_once_that_ends(kernel: Kernel, node: Node) -> None:
+    claim = prepared(node, NIC_NAME)
+    kernel.memory(NIC).write_text("results")
+    with kernel.holding(NIC):
+        with pytest.raises(api.PreparationFailed, match="a process still has /dev/vfio/11 open"):
+            node.unprepare(claim)
+        assert kernel.memory(NIC).exists()
+        node.unprepare(prepared(node, CARD_NAME))
+    node.unprepare(claim)
+    assert_with_host(kernel)
+
+
+def test_a_card_stays_bound_if_nobody_can_tell_who_holds_it(kernel: Kernel, node: Node) -> None:
+    claim = prepared(node, NIC_NAME)
+    node.restart(kernel.options(NIC) | {"dev": str(kernel.dev / "elsewhere")})
+    with kernel.holding(NIC), pytest.raises(api.DeviceAbsent, match="mounts the host's /dev"):
+        node.unprepare(claim)
+
+
+def test_after_a_reboot_a_claim_gets_its_card_under_a_new_number(
+    kernel: Kernel, node: Node
+) -> None:
+    claim = prepared(node, NIC_NAME)
+    boot(kernel, first_group=10)
+    node.reboot()
+    assert node.health()[NIC_NAME].state == "Healthy"
+    assert "/dev/vfio/10" in node.prepare(claim).devices
+    node.unprepare(claim)
+    assert_with_host(kernel)
+
+
+def test_after_a_reboot_the_host_keeps_a_card_that_it_uses(kernel: Kernel, node: Node) -> None:
+    claim = prepared(node, NIC_NAME)
+    boot(kernel)
+    bring_up(kernel)
+    kernel.memory(NIC).write_text("the host's")
+    node.reboot()
+    with pytest.raises(api.PreparationFailed, match="which is up"):
+        node.prepare(claim)
+    node.unprepare(claim)
+    assert kernel.memory(NIC).exists()
+    assert_with_host(kernel)
+
+
+def test_after_a_reboot_a_claim_gets_no_other_card_at_its_address(
+    kernel: Kernel, node: Node
+) -> None:
+    claim = prepared(node, NIC_NAME)
+    kernel.boot()
+    kernel.plug(NIC, 11, "acme")
+    node.reboot()
+    with pytest.raises(api.DeviceAbsent):
+        node.prepare(claim)
+    assert kernel.driver(NIC) == "acme"
+
+
+def test_it_follows_hotplug(kernel: Kernel, node: Node) -> None:
+    assert "rescan_on_uevents" in node.calls
+    kernel.unplug(NIC)
+    assert "is not plugged in" in node.pools()[0].problems[NIC]
+    kernel.plug(NIC, 11)
+    assert NIC_NAME in node.devices()
+
+
+@pytest.mark.parametrize("comes_back", [False, True])
+def test_a_card_is_unplugged_under_a_claim(kernel: Kernel, node: Node, comes_back: bool) -> None:
+    claim = prepared(node, CARD_NAME)
+    device = node.devices()[CARD_NAME]
+    kernel.unplug(SECOND)
+    if comes_back:
+        kernel.plug(SECOND, 12, "acme-audio")
+    (pool,) = node.pools()
+    assert pool.evict_after(device) == 0
+    assert node.health()[CARD_NAME].state == "Unhealthy"
+    assert "edits_changed" in node.calls
+    with pytest.raises(api.DeviceAbsent):
+        node.prepare(claim)
+    node.unprepare(claim)
+    assert kernel.driver(CARD) == "acme"
+
+
+def test_a_card_is_unplugged_while_a_process_holds_it(kernel: Kernel, node: Node) -> None:
+    claim = prepared(node, NIC_NAME)
+    with kernel.holding(NIC):
+        kernel.unplug(NIC)
+        assert NIC_NAME not in node.devices()
+        with pytest.raises(api.PreparationFailed, match="a process still has"):
+            node.unprepare(claim)
+    kernel.unplug(NIC)
+    node.unprepare(claim)
+
+
+def test_no_card_gets_the_number_of_an_unplugged_one(kernel: Kernel, node: Node) -> None:
+    unplugged = prepared(node, NIC_NAME)
+    kernel.unplug(NIC)
+    claim = node.claim(CARD_NAME)
+    with pytest.raises(api.PreparationFailed, match=f"the unplugged {NIC_NAME}"):
+        node.prepare(claim)
+    node.unprepare(unplugged)
+    assert "/dev/vfio/12" in node.prepare(claim).devices
+
+
+def test_cards_that_come_back_with_swapped_numbers_are_lost(kernel: Kernel, node: Node) -> None:
+    prepared(node, NIC_NAME)
+    prepared(node, CARD_NAME)
+    for address in (NIC, CARD, SECOND):
+        kernel.unplug(address)
+    kernel.plug(CARD, 11, "vfio-pci")  # as with the module's parameter `ids`
+    kernel.plug(SECOND, 11, "vfio-pci")
+    kernel.plug(NIC, 12, "vfio-pci", vendor="0x8086", device="0x10d3")
+    assert node.devices() == {}
+
+
+def test_the_card_of_a_forgotten_claim_is_reset_for_the_next(kernel: Kernel, node: Node) -> None:
+    forgotten = prepared(node, NIC_NAME)
+    kernel.memory(NIC).write_text("secret")
+    with mock.patch.object(node.driver.loans, "give_back"):  # as `dra state repair --forget` does
+        node.unprepare(forgotten)
+    claim = prepared(node, NIC_NAME)
+    assert not kernel.memory(NIC).exists()
+    node.unprepare(claim)
+    assert_with_host(kernel)
