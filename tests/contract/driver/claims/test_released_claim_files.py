@@ -66,7 +66,8 @@ def test_claims_of_a_release_keep_their_devices(node, release):
         assert fitting == ""
         assert not driver.events("claim record damaged")
         assert [node.unprepare(Claim("default", "any", uid)) for uid in uids] == [""] * 4
-        assert len(node.files()) == 2
+        proxy.clear()  # a kubelet of unknown version is not trusted until the API server answers
+        wait_for("only the new claim has files", lambda: len(node.files()) == 2)
         assert node.prepare(new[0]) == ""
         driver.kill()
 

@@ -174,7 +174,7 @@ def test_a_pod_does_not_wait_for_the_queued_repeat_of_its_own_claim(node):
     restart(node, "--claim-timeout=2")
     running = call_number(node, 0)
     joined = next(claim for claim in reversed(claims) if claim.uid not in running)
-    assert "still running" in node.prepare(joined)
+    assert "still waiting for its turn" in node.prepare(joined)
     assert node.harness.calls() == [running], "a call that hangs blocks all others"
     for index in range(3):
         open_barrier(barriers[call_number(node, index)])
