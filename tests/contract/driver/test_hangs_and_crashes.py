@@ -121,7 +121,7 @@ def test_the_call_that_hangs_is_reported_and_none_that_waits_for_it(control_plan
     with harness.kubelet().preparing(claim):
         assert wait_reported(driver, "prepare")["claim"] == f"default/{claim.name}"
     assert (
-        "still running"
+        "still waiting for its turn"
         in harness.kubelet().unprepare(Claim("default", "next", "uid"), timeout=5)["uid"].error
     )
     assert metric(driver, "oldest_call_seconds/prepare") >= 1
