@@ -69,13 +69,19 @@ def _fault_count(past: Sequence[DeviceRepair], policy: str, began_at: datetime) 
     """
     count = 1
     for earlier in reversed(past):
-        if not earlier.is_fault:
+        if not earlier.is_fault or _is_lost_approval(earlier, began_at):
             continue
         if earlier.policy == policy or earlier.closed_at < began_at:
             count += 1
         policy = earlier.policy
         began_at = earlier.time
     return count
+
+
+def _is_lost_approval(record: DeviceRepair, began_at: datetime) -> bool:
+    """Returns whether the record is of the same fault, and never started, as after a restore."""
+    is_same_fault = record.time == began_at.replace(microsecond=0)
+    return is_same_fault and record.phase == Outcome.CANCELLED and not record.progress
 
 
 def _recent(observed: Observed, past: Sequence[DeviceRepair], days: int) -> list[DeviceRepair]:
