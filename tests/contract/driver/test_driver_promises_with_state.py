@@ -45,7 +45,8 @@ WEIGHTS = EVENTS | FAULTS
 def test_devices_with_state_keep_their_promises(short_path, monkeypatch, version, number):
     seed = os.environ["DRAGOMAN_SEED"]
     monkeypatch.setattr(tempfile, "tempdir", str(short_path))
-    with Sandbox.start("state", nodes=(NODE,), version=version) as sandbox:
+    # Only a runtime that checks paths refuses a pod that joins a claim during its unprepare.
+    with Sandbox.start("state", nodes=(NODE,), version=version, check_paths=True) as sandbox:
         node = StatefulNode(sandbox, short_path, random.Random(f"{seed} {version} {number}"))
         try:
             run(node, random.Random(f"events {seed} {version} {number}"))
