@@ -101,8 +101,8 @@ def test_a_claim_is_unprepared_after_a_pod_that_started_while_the_last_one_ended
 
     async def run() -> None:
         await claims.prepare(pods[0])
-        await asyncio.gather(claims.unprepare("a"), claims.prepare(pods[1]))
-        await claims.unprepare("b")
+        await asyncio.gather(claims.unprepare(pods[0]), claims.prepare(pods[1]))
+        await claims.unprepare(pods[1])
 
     asyncio.run(run())
     assert [call[0] for call in plugins.method_calls] == ["prepare", "unprepare"] * 2
