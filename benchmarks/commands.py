@@ -104,7 +104,8 @@ class Run(NamedTuple):
         return f"{self.seconds:.2f} s, {self.mebibytes:,.0f} MiB{self.requests}"
 
 
-def cases(size: Size) -> Iterator[Case]:
+def cases(served: Served) -> Iterator[Case]:
+    size = served.size
     used = f" {size.nodes * USED_CARDS} used"
     too_few = "no node has more than 2 available"
     yield Case("devices", used, ("ResourceSlice", "ResourceClaim", "Pod"))
@@ -120,7 +121,8 @@ def cases(size: Size) -> Iterator[Case]:
     yield Case(f"snapshot {SNAPSHOT}", "")
     yield Case(f"devices -f {SNAPSHOT}", used, [SNAPSHOT])
     yield Case(f"explain team-0/queued-0 -f {SNAPSHOT}", too_few, [SNAPSHOT])
-    if not size.dynamic_mig and size.nodes <= DRAINED_NODES:
+    # The real server lacks the CRDs of the operator.
+    if served.replay and not size.dynamic_mig and size.nodes <= DRAINED_NODES:
         yield Case(f"drain --driver={gpu_cluster.DRIVER} --dry-run=client", "would find no device")
     if not size.dynamic_mig:
         yield Case(f"devices --html map.html -f {SNAPSHOT}", "", [SNAPSHOT])
@@ -259,8 +261,8 @@ def best_of_rounds(
     starts: dict[str, list[Run]] = {source: [] for source in start}
     runs: dict[str, Run] = {}
     parsed = dict(parse_all(served))
-    for _ in range(3 if served.size.nodes <= 100 else 1):
-        for case in cases(served.size):
+    for _ in range(3 if served.replay and served.size.nodes <= 100 else 1):
+        for case in cases(served):
             progress.say(f"dra {case.arguments} …")
             starts[case.source].append(measure(start[case.source], served.folder, 1))
             run = measure_with_requests([*DRA, *case.arguments.split()], served)
@@ -279,7 +281,7 @@ def rows(
     starts, runs, parsed = best_of_rounds(served, one_node, progress)
     for source, fixed in starts.items():
         yield [f"dra devices, 1 node from a {source}: the fixed cost", str(fixed), "", ""]
-    for case in cases(served.size):
+    for case in cases(served):
         run, fixed = runs[case.arguments], starts[case.source]
         time_ratio = (run.seconds - fixed.seconds) / sum(parsed[r].seconds for r in case.reads)
         memory_ratio = (run.mebibytes - fixed.mebibytes) / parsed["ResourceSlice"].mebibytes
