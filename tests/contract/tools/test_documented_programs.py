@@ -59,6 +59,12 @@ def test_the_driver_of_the_readme_gives_a_container_two_devices(folder):
     assert passed == {"two-devices", "two-requests"}
 
 
+def test_the_test_of_the_readme_passes(folder):
+    save("README.md", "test_prepare.py", folder)
+    run = python(folder, "-m", "pytest", "test_prepare.py")
+    assert "1 passed" in run.stdout, run.stdout + run.stderr
+
+
 @pytest.mark.slow
 def test_the_sandboxs_example_of_a_test_passes_with_the_files_of_the_readme(folder):
     save("docs/build/sandbox.md", "test_my_driver.py", folder)
