@@ -107,7 +107,9 @@ def test_uninstalling_leaves_no_request_for_a_reboot(sandbox, api):
     lose_card(sandbox, api)
     assert is_listed()
 
-    assert "`dryRun: true` in all repair" in advice.section("start/install.md", "Uninstall")
+    assert "#withdraw-reboot-requests-and-guards" in advice.section("start/install.md", "Uninstall")
+    steps = advice.section("operate/repair-operations.md", "Withdraw reboot requests and guards")
+    assert "`dryRun: true` in all repair" in steps
     api("PATCH", f"{repair_policy.PATH}/gpus", {"spec": {"dryRun": True}})
     wait_for("doctor lists no node", lambda: not is_listed(), TIMEOUT, interval=1)
 
