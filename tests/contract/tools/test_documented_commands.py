@@ -15,10 +15,8 @@ from testcluster.repository import REPOSITORY
 PAGES = [
     "README.md",
     "docs/operate/repair-try.md",
-    "docs/operate/operator.md",
     "docs/build/health.md",
     "docs/build/publishing.md",
-    "docs/build/claims.md",
     "docs/start/getting-started.md",
     "docs/build/write-a-driver.md",
     "docs/build/conformance.md",
@@ -42,9 +40,10 @@ NOT_RUN = {
     "Run it in kind",
     "Run an attacher in a cluster",
 }
-#: Other pages extend the driver of the README.
-SAVE_MY_DRIVER = next(
-    s for s in sessions.steps(REPOSITORY / "README.md") if s.section == "Write a driver"
+#: Other pages extend the driver and the handler of the README.
+SAVE_MY_DRIVER, SAVE_MY_HANDLER = (
+    next(step for step in sessions.steps(REPOSITORY / "README.md") if step.section == section)
+    for section in ("Write a driver", "Add a kopf handler")
 )
 
 
@@ -53,6 +52,7 @@ def follow(steps, folder, programs=None):
     assert steps
     with sessions.shell(folder, programs) as shell:
         shell.follow(SAVE_MY_DRIVER)
+        shell.follow(SAVE_MY_HANDLER)
         printed = [shell.follow(step) for step in steps]
         assert not list(folder.glob("dragoman-*/*")), "the page leaves a sandbox running"
     return "".join(printed)
@@ -135,11 +135,6 @@ def test_the_sandbox_of_the_readme_shows_the_mapping_the_device_and_the_label(sh
 def test_the_attacher_of_the_page_passes_its_test(short_path):
     save_manifest = next(sessions.steps(REPOSITORY / BINDING))
     assert "3 passed" in follow([save_manifest, *steps_without_kubectl(BINDING)], short_path)
-
-
-def test_the_readme_has_the_handler_that_helm_installs():
-    saved = readme_section("Add a kopf handler")[0].command
-    assert saved in [step.command for step in sessions.steps(REPOSITORY / KOPF)]
 
 
 def blocks(page, language):

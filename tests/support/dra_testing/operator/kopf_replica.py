@@ -15,7 +15,8 @@ from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY
 
 PAGE = (REPOSITORY / "docs/build/kopf.md").read_text()
-HANDLER = re.search(r"```python\n(# my_handlers.py\n.*?)```", PAGE, re.DOTALL)[1]
+README = (REPOSITORY / "README.md").read_text()
+HANDLER = re.search(r"```python\n(# my_handlers.py\n.*?)```", README, re.DOTALL)[1]
 LEASE = f"/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases/dragoman-operator"
 KOPF_RUN = sys.executable, "-m", "kopf", "run"
 EMBEDDED = "-A", "-m", "dra_operator.embedded"
