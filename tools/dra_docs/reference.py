@@ -27,14 +27,23 @@ _LIMITS: Final = {
     "maxItems": "items: at most",
     "maxLength": "characters: at most",
 }
+#: The only fields that the page shows of these lists. The others are the operator's own state.
+_SHOWN_FIELDS: Final = {
+    "status.repairs[].": (
+        *("driver", "pool", "device", "node", "devices", "uuid", "holds"),
+        *("fault", "phase", "reason", "message", "maintenance"),
+    ),
+    "status.latched[].": ("name", "driver", "pool", "device", "node", "fault", "needs", "since"),
+    "status.conditions[].": (),
+}
 
 
 def pages() -> dict[str, str]:
     """Returns the text of each page, by its file name."""
     found = {
         "commands.md": ("Commands and flags", _commands()),
-        "driver-settings.md": ("Settings of the driver", _settings("dra-driver", _profiles())),
-        "operator-settings.md": ("Settings of the operator", _settings("dra-operator")),
+        "driver-settings.md": ("Settings of the driver", _driver_settings()),
+        "operator-settings.md": ("Settings of the operator", _operator_settings()),
         "chart-values.md": ("Helm values", _chart_values()),
         "metrics.md": ("Metrics", _metrics()),
         "events.md": ("Events", _events()),
@@ -116,7 +125,27 @@ def _number(value: object) -> str:
     return str(value).removesuffix(".0") if isinstance(value, float) else str(value)
 
 
-def _settings(program: str, *more: str) -> str:
+def _driver_settings() -> str:
+    sources = blocks(
+        "A setting is a flag, an environment variable, or a key in the YAML file of `--config`, in "
+        "this order of precedence. The key is the name of the flag without `--`. A flag that can "
+        "be repeated is a list in the file, and has values separated by spaces in the variable.",
+        "A value in the file means what it means in the flag: it arrives as it is written, also "
+        "`yes`, `0403`, `0x10de` or `0000:17:00.0`. A repeated key is an error, but a key may "
+        "override one that `<<` has merged.",
+    )
+    return blocks(_settings("dra-driver", sources), _profiles())
+
+
+def _operator_settings() -> str:
+    sources = (
+        "A setting is a flag, an environment variable, or a key in the file of `--config`, "
+        "[as for the driver](driver-settings.md)."
+    )
+    return _settings("dra-operator", sources)
+
+
+def _settings(program: str, sources: str) -> str:
     context = surface.settings(program)
     rows = []
     for flag in surface.flags(context):
@@ -128,15 +157,9 @@ def _settings(program: str, *more: str) -> str:
     return blocks(
         fence(f"{program} [OPTIONS]"),
         _description(context.command),
-        "A setting is a flag, an environment variable, or a key in the YAML file of `--config`, in "
-        "this order of precedence. The key is the name of the flag without `--`. A flag that can "
-        "be repeated is a list in the file, and has values separated by spaces in the variable.",
-        "A value in the file means what it means in the flag: it arrives as it is written, also "
-        "`yes`, `0403`, `0x10de` or `0000:17:00.0`. A repeated key is an error, but a key may "
-        "override one that `<<` has merged.",
+        sources,
         "## Settings",
         table(["Flag and variable", "Default", "Meaning"], rows),
-        *more,
     )
 
 
@@ -209,7 +232,12 @@ def _codes() -> str:
 
 
 def _custom_resources() -> str:
-    parts = ["The manifests of the [operator](../operate/operator.md) install these definitions."]
+    intro = (
+        "The manifests of the [operator](../operate/operator.md) install these definitions. "
+        "Conditions have Kubernetes' usual fields. `kubectl explain` also describes those, and "
+        "the operator's own state in a policy's `status.repairs` and `status.latched`."
+    )
+    parts = [intro]
     for definition in surface.custom_resources():
         spec = definition["spec"]
         for version in spec["versions"]:
@@ -226,6 +254,8 @@ def _custom_resources() -> str:
 def _fields(schema: Mapping[str, Any], prefix: str) -> Iterator[list[str]]:
     for name, field in schema.get("properties", {}).items():
         if not prefix and name in ("apiVersion", "kind"):
+            continue
+        if prefix in _SHOWN_FIELDS and name not in _SHOWN_FIELDS[prefix]:
             continue
         if not prefix and name == "metadata":  # Kubernetes allows no descriptions there
             limit = f"{_LIMITS['maxLength']} {field['properties']['name']['maxLength']}"
