@@ -25,7 +25,7 @@ sys.path.append(str(ROOT / "benchmarks"))
 
 import gpu_cluster  # noqa: E402
 import served_clusters  # noqa: E402
-from gpu_cluster import HOSTNAME, USED_CARDS, WAITING_JOBS, Size  # noqa: E402
+from gpu_cluster import HOSTNAME, USED_CARDS, WAITING_JOBS  # noqa: E402
 from printed_table import table  # noqa: E402
 from served_clusters import LARGE_KINDS, Parsing, Served  # noqa: E402
 
