@@ -58,7 +58,7 @@ class Latches:
     def symptoms(self, fleet: Fleet) -> Iterator[Symptom]:
         """Yields the faults on record, for their cards as they are published now."""
         remembered: list[tuple[Sequence[Selector], Symptom]] = []
-        remembered += [([latch.card], _symptom(latch)) for latch in self.items]
+        remembered += [([latch.card], symptom_of(latch)) for latch in self.items]
         for cordon in self.wiped:
             remembered += [(cordon.card, symptom) for symptom in cordon.symptoms(fleet.spec)]
         for card, symptom in remembered:
@@ -91,8 +91,8 @@ class Latches:
             names = frozenset({device} - fleet.cards(device.pool_id).keys())
             yield Fault(
                 target=Target(device, names, latch.holds, uuid, latch.node, runs_pods=False),
-                first=_symptom(latch),
-                symptoms=(_symptom(latch),),
+                first=symptom_of(latch),
+                symptoms=(symptom_of(latch),),
                 failed={fleet.card_key(device, uuid): latch.since},
                 due_in=(latch.since - now).total_seconds() + fleet.spec.min_fault_seconds,
             )
@@ -255,7 +255,7 @@ def _merged(known: Sequence[Latch], noted: Iterable[Latch], fleet: Fleet) -> lis
     return merged
 
 
-def _symptom(latch: Latch) -> Symptom:
+def symptom_of(latch: Latch) -> Symptom:
     return Symptom(
         since=latch.since,
         device=latch.device,
