@@ -55,3 +55,32 @@ def test_the_answer_is_that_of_comparing_the_nodes_for_each_replica(tmp_path, mo
 
     assert answer.json()["workloads"]
     assert answer == dra(*command)
+
+
+def competing(seed):
+    """Two requests with fallbacks want the same few large devices, some of which nodes share."""
+    draw = random.Random(seed)
+    nodes = draw.randint(4, 8)
+    items = [item for item in fabric(nodes) if item["kind"] != "ResourceClaimTemplate"]
+    for name in (None, *(f"n{number}" for number in range(nodes))):
+        devices = [builders.device(f"large-{number}") for number in range(draw.randint(0, 4))]
+        items.append(builders.resource_slice(name, *devices, driver=LARGE, pool=name or "shared"))
+
+    def request(name):
+        counts = [draw.randint(1, 4) for _ in range(draw.randint(1, 3))]
+        large = [CHOICES[0] | {"name": f"c{i}", "count": count} for i, count in enumerate(counts)]
+        return {"name": name, "firstAvailable": [*large, CHOICES[1]]}
+
+    return [*items, template(request("a"), request("b"))]
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_the_answer_is_the_same_if_two_requests_have_fallbacks(tmp_path, monkeypatch, seed):
+    command = ("simulate", "-o", "json", "-f", write(tmp_path / "c", *competing(seed)))
+    monkeypatch.setattr(replicas, "COMPARED", 3)
+    answer = dra(*command)
+
+    monkeypatch.setattr(replicas.Replicas, "_rank_all_nodes", lambda *_: None)
+
+    assert answer.json()["workloads"]
+    assert answer == dra(*command)
