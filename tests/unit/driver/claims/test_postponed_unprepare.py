@@ -217,7 +217,8 @@ def test_the_pods_of_a_note_from_another_boot_prove_nothing(driver):
     assert driver.vendor.calls == ["prepare shared"]
 
 
-def test_a_full_disk_neither_wipes_the_device_nor_keeps_it_for_good(driver, monkeypatch):
+@pytest.mark.parametrize("restarts", [False, True], ids=["the driver runs on", "it restarts"])
+def test_a_full_disk_neither_wipes_the_device_nor_keeps_it_for_good(driver, monkeypatch, restarts):
     def fail(*_arguments, **_options):
         raise StorageError("the disk is full")
 
@@ -225,6 +226,8 @@ def test_a_full_disk_neither_wipes_the_device_nor_keeps_it_for_good(driver, monk
     monkeypatch.setattr(checkpoint_directory, "write_atomically", fail)
 
     kubelet_unprepares(driver)
+    if restarts:
+        driver.start()
 
     assert driver.holders() == {"shared"}
     end(driver)
