@@ -104,7 +104,7 @@ def test_each_flag_is_listed_and_described_in_sentences(name):
 
 
 def test_the_reference_shows_the_examples():
-    text = reference._commands() + "".join(map(reference._settings, surface.PROGRAMS))
+    text = reference._commands() + reference._driver_settings() + reference._operator_settings()
     for context in CONTEXTS:
         for example in examples_of(context.get_help()).split("\n\n"):
             assert f"```sh\n{example}\n```" in text
