@@ -207,6 +207,25 @@ def test_new_pods_get_a_wiped_device_although_the_end_went_unnoticed(driver, pod
     assert driver.vendor.calls == ["prepare shared", "unprepare shared", "prepare shared"]
 
 
+@pytest.mark.parametrize(
+    ("pods", "calls"),
+    [
+        pytest.param(["new"], ["unprepare shared", "prepare shared"], id="alone"),
+        pytest.param(["running", "new"], [], id="beside a pod that may be running"),
+    ],
+)
+def test_after_an_outage_a_new_pod_gets_a_wiped_device_only_if_it_is_alone(driver, pods, calls):
+    driver.start(recovers=False)
+    assert driver.prepare("shared", "gpu-0", pods=["running"]) == ""
+    driver.server.failing["GET"] = 503
+    kubelet_unprepares(driver)
+    driver.server.failing.clear()
+
+    assert driver.prepare("shared", "gpu-0", pods=pods) == ""
+
+    assert driver.vendor.calls[1:] == calls
+
+
 def test_the_pods_of_a_note_from_another_boot_prove_nothing(driver):
     """A release without postponements may have prepared the claim for other pods since."""
     postpone(driver)
