@@ -24,7 +24,9 @@ def test_containers_run_or_are_refused_as_on_a_node(dra_sandbox, tmp_path):
         )
 
     dra_sandbox.apply(*objects("once", ["missing-hook"], restartPolicy="Never"))
-    assert status("once")["phase"] == "Failed"
+    assert status("once")["containerStatuses"][0]["state"]["terminated"]["reason"] == "StartError"
+    # As on a node, the phase follows once the claim is unprepared.
+    dra_sandbox.wait("the pod has failed", lambda: status("once")["phase"] == "Failed")
 
     *others, pod = objects("init", ["missing-node", "node"])
     pod["spec"]["initContainers"] = [pod["spec"]["containers"].pop(0)]
