@@ -75,10 +75,10 @@ def _allocation(claim: Claim, driver: DriverName) -> tuple[object, ...]:
     return claim.results_of(driver), found and (found.devices.config, found.node_selector)
 
 
-def allocated_at(claim: Claim, driver: DriverName) -> str:
-    """Tells allocations of the same devices apart where no unprepare lies between them; else ""."""
+def allocated_at(claim: Claim) -> str:
+    """Tells allocations of the same devices apart. Empty if the scheduler has set no timestamp."""
     timestamp = claim.allocation.allocation_timestamp if claim.allocation else None
-    if timestamp is None or not skips_unprepare(claim, driver):
+    if timestamp is None:
         return ""
     return times.text(timestamp)
 

@@ -33,6 +33,10 @@ def end(driver):
     driver.server.claims["shared"]["status"].clear()
 
 
+def refuse_to_write(*_arguments, **_options):
+    raise StorageError("the disk is full")
+
+
 def reserve_for_a_pod_group(driver):
     group = {"apiGroup": "scheduling.k8s.io", "resource": "podgroups", "name": "g", "uid": "g"}
     driver.server.claims["shared"]["status"]["reservedFor"] = [group]
@@ -217,13 +221,70 @@ def test_new_pods_get_a_wiped_device_although_the_end_went_unnoticed(driver, pod
 def test_after_an_outage_a_new_pod_gets_a_wiped_device_only_if_it_is_alone(driver, pods, calls):
     driver.start(recovers=False)
     assert driver.prepare("shared", "gpu-0", pods=["running"]) == ""
-    driver.server.failing["GET"] = 503
-    kubelet_unprepares(driver)
-    driver.server.failing.clear()
+    postpone_in_an_outage(driver)
 
     assert driver.prepare("shared", "gpu-0", pods=pods) == ""
 
     assert driver.vendor.calls[1:] == calls
+
+
+FIRST, SECOND = "2026-01-01T00:00:01Z", "2026-01-01T00:00:02Z"
+
+
+def postpone_in_an_outage(driver):
+    driver.server.failing["GET"] = 503
+    kubelet_unprepares(driver)
+    driver.server.failing.clear()
+
+
+@pytest.mark.parametrize(
+    ("at", "is_wiped"),
+    [pytest.param(SECOND, True, id="allocated again"), pytest.param(FIRST, False, id="not ended")],
+)
+@pytest.mark.parametrize("case", ["several pods", "a reboot", "a restart on a full disk"])
+def test_after_an_outage_the_timestamp_tells_whether_the_claim_has_ended(
+    driver, monkeypatch, case, at, is_wiped
+):
+    driver.start(recovers=False)
+    assert driver.prepare("shared", "gpu-0", pods=["running"], at=FIRST) == ""
+    with monkeypatch.context() as disk:
+        if case == "a restart on a full disk":
+            disk.setattr(checkpoint_directory, "write_atomically", refuse_to_write)
+        postpone_in_an_outage(driver)
+    if case == "a reboot":
+        driver.start(boot="second", recovers=False)
+    if case == "a restart on a full disk":
+        driver.start(recovers=False)
+    pods = ["one", "other"] if case == "several pods" else ["one"]
+
+    assert driver.prepare("shared", "gpu-0", pods=pods, at=at) == ""
+
+    assert ("unprepare shared" in driver.vendor.calls) is is_wiped
+
+
+def test_a_pod_that_has_started_without_a_call_keeps_its_data_when_another_joins(driver):
+    """After a forced deletion, the kubelet starts the claim's next pod without a call."""
+    driver.start(recovers=False)
+    assert driver.prepare("shared", "gpu-0", pods=["deleted"], at=FIRST) == ""
+    driver.server.allocate("shared", "gpu-0", pods=BOTH, at=SECOND)
+    kubelet_unprepares(driver)
+
+    assert driver.prepare("shared", "gpu-0", pods=["running", "third"], at=SECOND) == ""
+
+    assert driver.vendor.calls == ["prepare shared"]
+
+
+def test_two_allocations_that_were_taken_for_one_stay_one(driver):
+    driver.start(recovers=False)
+    assert driver.prepare("shared", "gpu-0", pods=["ended"], at=FIRST) == ""
+    postpone_in_an_outage(driver)
+    driver.start(recovers=False)
+    assert driver.prepare("shared", "gpu-0", pods=BOTH, at=SECOND) == ""
+    postpone_in_an_outage(driver)
+
+    assert driver.prepare("shared", "gpu-0", pods=["running", "third"], at=SECOND) == ""
+
+    assert "unprepare shared" not in driver.vendor.calls
 
 
 def test_the_pods_of_a_note_from_another_boot_prove_nothing(driver):
@@ -238,11 +299,8 @@ def test_the_pods_of_a_note_from_another_boot_prove_nothing(driver):
 
 @pytest.mark.parametrize("restarts", [False, True], ids=["the driver runs on", "it restarts"])
 def test_a_full_disk_neither_wipes_the_device_nor_keeps_it_for_good(driver, monkeypatch, restarts):
-    def fail(*_arguments, **_options):
-        raise StorageError("the disk is full")
-
     assert driver.prepare("shared", "gpu-0", pods=BOTH) == ""
-    monkeypatch.setattr(checkpoint_directory, "write_atomically", fail)
+    monkeypatch.setattr(checkpoint_directory, "write_atomically", refuse_to_write)
 
     kubelet_unprepares(driver)
     if restarts:
