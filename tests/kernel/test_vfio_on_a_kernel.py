@@ -110,10 +110,14 @@ class Node:
     def reports(self, text):
         until(f"an Event says {text!r}", lambda: text in str(self.api.ok("GET", "/api/v1/events")))
 
-    def allocate(self, card):
-        self.publishes(card)
-        claim = self.api.ok("POST", CLAIMS, builders.claim(card, builders.request("r")))
-        claim["status"] = builders.allocated(builders.result(DRIVER, NODE, device(card)))
+    def allocate(self, card, *more):
+        results = []
+        for wanted in (card, *more):
+            self.publishes(wanted)
+            results.append(builders.result(DRIVER, NODE, device(wanted)))
+        request = builders.request("r", count=len(results))
+        claim = self.api.ok("POST", CLAIMS, builders.claim(card, request))
+        claim["status"] = builders.allocated(*results)
         self.api.ok("PUT", f"{CLAIMS}/{card}/status", claim)
         self.claims[card] = Claim("default", card, claim["metadata"]["uid"])
 
@@ -224,14 +228,48 @@ def test_a_card_that_a_process_holds_returns_once_that_ends(node):
     node.publishes("nic")
 
 
+def test_a_card_that_an_admin_rebinds_under_a_claim_is_reset_for_the_next(node):
+    address = CARDS["nic"]
+    node.run("nic")
+    node.shell(f"echo > /sys/bus/pci/devices/{address}/driver_override")
+    node.shell(f"echo {address} > /sys/bus/pci/drivers/vfio-pci/unbind")
+    node.shell(f"echo {address} > /sys/bus/pci/drivers/e1000e/bind")
+    node.publishes("nic", REMOVED)
+    node.reports(f"{address} was unbound from vfio-pci")
+    node.shell(f": > {vfio_example.RESETS}")
+
+    node.end("nic")
+    assert node.is_with_host("nic")
+    assert node.shell(f"cat {vfio_example.RESETS}") == ""
+
+    group = node.run("nic")
+    assert node.shell(f"cat {vfio_example.RESETS}") == address
+    assert node.ids("nic", group) == IDS["nic"]
+    node.end("nic")
+
+
+def test_a_claim_keeps_both_cards_while_a_process_holds_one(node):
+    node.allocate("nic", "rng")
+    assert node.kubelet("prepare", "nic") == ""
+    node.call("start_holder", "nic", node.start_container("nic"), CARDS["rng"])
+    assert "a process still has /dev/vfio/" in node.kubelet("unprepare", "nic")
+    assert node.kernel_driver(CARDS["nic"]) == "vfio-pci"
+
+    node.call("end_holder")
+
+    node.end("nic")
+    assert node.is_with_host("nic")
+    assert node.is_with_host("rng")
+
+
 def test_no_card_gets_the_number_of_one_that_is_unplugged_under_a_claim(node):
     node.run("rng")
     node.guest.unplug("rng")
     node.publishes("rng", REMOVED)
-    node.reports("the card was unplugged")
+    node.reports(f"{CARDS['rng']} was unplugged")
     until("no container starts", lambda: node.start_container("rng") is None)
     node.allocate("nic")
-    assert f"the unplugged {device('rng')}" in node.kubelet("prepare", "nic")
+    assert f"the pod that lost {CARDS['rng']}" in node.kubelet("prepare", "nic")
     assert node.is_with_host("nic")
 
     node.end("rng")
@@ -276,7 +314,7 @@ def test_after_a_reboot_a_claim_gets_its_card_under_the_new_number(node):
     assert new_group != group
     assert node.ids("rng", new_group) == IDS["rng"]
     assert node.taints("rng") == set()
-    assert "is not plugged in" in node.kubelet("prepare", "nic")
+    assert "was unplugged" in node.kubelet("prepare", "nic")
     node.publishes("nic", REMOVED)
     until("the deleted claim is released", lambda: "stale claim released" in node.log())
     assert node.is_with_host("pair")

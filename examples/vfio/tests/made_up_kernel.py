@@ -68,6 +68,12 @@ class Kernel:
         shutil.rmtree(path.resolve())
         path.unlink()
 
+    def rebind(self, address: str, driver: str) -> None:
+        """Act as an admin who gives the function to a host driver."""
+        self.store(self.devices / address / "driver_override", "")
+        self.store(self.devices / address / "driver/unbind", address)
+        self.store(self.drivers / driver / "bind", address)
+
     def driver(self, address: str) -> str:
         link = self.devices / address / "driver"
         return link.readlink().name if link.is_symlink() else ""
@@ -94,6 +100,8 @@ class Kernel:
         match file.name:
             case "driver_override":
                 file.write_text(f"{value or '(null)'}\n")
+            case "reset" if file.read_text().strip() == "broken":
+                raise refusal(errno.ENOTTY)
             case "reset":  # the kernel does that even under a process or a host's driver
                 self.memory(file.parent.name).unlink(missing_ok=True)
             case "unbind":

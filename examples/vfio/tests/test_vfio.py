@@ -2,7 +2,9 @@
 
 import errno
 import shutil
+import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from unittest import mock
 
@@ -44,6 +46,12 @@ def prepared(node: Node, *devices: str) -> api.Claim:
     claim = node.claim(*devices)
     node.prepare(claim)
     return claim
+
+
+def forget(node: Node, claim: api.Claim) -> None:
+    """End a claim as `dra state repair --forget` does."""
+    with mock.patch.object(node.driver.loans, "give_back"):
+        node.unprepare(claim)
 
 
 def assert_with_host(kernel: Kernel) -> None:
@@ -174,6 +182,42 @@ def test_a_function_that_joins_a_claimed_group_is_withheld(kernel: Kernel, node:
     assert list(node.devices()) == [NIC_NAME]
 
 
+def test_a_function_that_joins_a_claimed_group_is_reported(kernel: Kernel, node: Node) -> None:
+    prepared(node, NIC_NAME)
+    kernel.plug("0000:01:00.1", 11)
+    assert "0000:01:00.1 has joined" in node.pools()[0].problems[NIC]
+    assert node.health()[NIC_NAME].state == "Unhealthy"
+
+
+def test_a_claim_is_not_told_of_a_function_that_joins_its_group(kernel: Kernel, node: Node) -> None:
+    claim = prepared(node, NIC_NAME)
+    kernel.plug("0000:01:00.1", 11)
+    assert node.prepare(claim).env == {"VFIO_PCI_0000_01_00_0": NIC}
+
+
+def test_a_monitored_card_stays_published_but_takes_no_tenant(kernel: Kernel, node: Node) -> None:
+    monitor = node.claim(NIC_NAME, admin_access=True)
+    node.prepare(monitor)
+    bring_up(kernel)
+    node.restart()
+    assert NIC_NAME in node.devices()
+    assert node.health()[NIC_NAME].state == "Unhealthy"
+    with pytest.raises(api.PreparationFailed, match="which is up"):
+        prepared(node, NIC_NAME)
+    node.unprepare(monitor)
+    assert NIC_NAME not in node.devices()
+
+
+def test_a_monitored_card_is_reported_while_it_is_gone(kernel: Kernel, node: Node) -> None:
+    node.prepare(node.claim(NIC_NAME, admin_access=True))
+    kernel.unplug(NIC)
+    assert NIC_NAME not in node.devices()
+    assert node.health()[NIC_NAME].state == "Unhealthy"
+    kernel.plug(NIC, 11)
+    assert NIC_NAME in node.devices()
+    assert node.health()[NIC_NAME].state == "Healthy"
+
+
 def test_admin_access_changes_nothing(kernel: Kernel, node: Node) -> None:
     monitor = node.claim(NIC_NAME, admin_access=True)
     assert node.prepare(monitor).devices == {}
@@ -208,7 +252,7 @@ def fails_at(kernel: Kernel, number: int, error: BaseException) -> Callable[[Pat
     return store
 
 
-@pytest.mark.parametrize("write", range(1, 7))
+@pytest.mark.parametrize("write", range(1, 9))
 def test_a_kill_at_any_write_of_prepare_is_undone(kernel: Kernel, node: Node, write: int) -> None:
     claim = node.claim(CARD_NAME)
     dying = mock.patch.object(pci, "store", fails_at(kernel, write, SystemExit()))
@@ -264,6 +308,54 @@ def test_a_card_that_a_process_holds_returns_once_that_ends(kernel: Kernel, node
     assert_with_host(kernel)
 
 
+@pytest.mark.parametrize("held", [NIC, CARD])
+def test_a_claim_keeps_all_its_cards_while_one_is_held(
+    kernel: Kernel, node: Node, held: str
+) -> None:
+    claim = prepared(node, NIC_NAME, CARD_NAME)
+    with kernel.holding(held), pytest.raises(api.PreparationFailed, match="a process still has"):
+        node.unprepare(claim)
+    assert {kernel.driver(address) for address in (NIC, CARD, SECOND)} == {"vfio-pci"}
+    node.unprepare(claim)
+    assert_with_host(kernel)
+
+
+def test_a_holder_is_seen_in_the_new_group_of_a_function(kernel: Kernel, node: Node) -> None:
+    claim = prepared(node, CARD_NAME)
+    kernel.unplug(SECOND)
+    kernel.plug(SECOND, 13, "vfio-pci")
+    with kernel.holding(SECOND), pytest.raises(api.PreparationFailed, match="/dev/vfio/13 open"):
+        node.unprepare(claim)
+
+
+@pytest.mark.parametrize("file", ["unbind", "reset", "bind"])
+@pytest.mark.parametrize("call", ["prepare", "unprepare"])
+def test_scans_go_on_while_a_write_hangs(kernel: Kernel, node: Node, call: str, file: str) -> None:
+    claim = node.claim(CARD_NAME)
+    if call == "unprepare":
+        node.prepare(claim)
+    hangs, may_return = threading.Event(), threading.Event()
+
+    def store(path: Path, text: str) -> None:
+        kernel.store(path, text)
+        if path.name == file:
+            hangs.set()
+            may_return.wait()
+
+    with mock.patch.object(pci, "store", store), ThreadPoolExecutor() as threads:
+        try:
+            hung = threads.submit(getattr(node, call), claim)
+            assert hangs.wait(10)
+            kernel.unplug(NIC)
+            assert list(threads.submit(node.devices).result(10)) == [CARD_NAME]
+            assert node.health()[CARD_NAME].state == "Healthy"
+            node.calls.clear()
+        finally:
+            may_return.set()
+        hung.result()
+    assert "pools_changed" in node.calls
+
+
 def test_a_card_stays_bound_if_nobody_can_tell_who_holds_it(kernel: Kernel, node: Node) -> None:
     claim = prepared(node, NIC_NAME)
     node.restart(kernel.options(NIC) | {"dev": str(kernel.dev / "elsewhere")})
@@ -308,6 +400,21 @@ def test_after_a_reboot_a_claim_gets_no_other_card_at_its_address(
     assert kernel.driver(NIC) == "acme"
 
 
+def test_after_a_reboot_a_claim_gets_no_card_that_is_no_longer_named(
+    kernel: Kernel, node: Node
+) -> None:
+    claim = prepared(node, NIC_NAME)
+    node.restart(kernel.options())
+    boot(kernel)
+    node.reboot()
+    assert NIC_NAME in node.devices()
+    assert "is no longer in the option addresses" in node.pools()[0].problems[NIC]
+    with pytest.raises(api.PreparationFailed, match="is no longer in the option addresses"):
+        node.prepare(claim)
+    node.restart(kernel.options(NIC))
+    assert "/dev/vfio/11" in node.prepare(claim).devices
+
+
 def test_it_follows_hotplug(kernel: Kernel, node: Node) -> None:
     assert "rescan_on_uevents" in node.calls
     kernel.unplug(NIC)
@@ -348,10 +455,56 @@ def test_no_card_gets_the_number_of_an_unplugged_one(kernel: Kernel, node: Node)
     unplugged = prepared(node, NIC_NAME)
     kernel.unplug(NIC)
     claim = node.claim(CARD_NAME)
-    with pytest.raises(api.PreparationFailed, match=f"the unplugged {NIC_NAME}"):
+    watched = mock.patch.object(pci, "store", wraps=kernel.store)
+    with watched as store, pytest.raises(api.PreparationFailed, match="must end first"):
         node.prepare(claim)
+    store.assert_not_called()
     node.unprepare(unplugged)
     assert "/dev/vfio/12" in node.prepare(claim).devices
+
+
+def test_no_card_gets_the_number_of_one_that_goes_during_its_switch(
+    kernel: Kernel, node: Node
+) -> None:
+    prepared(node, NIC_NAME)
+
+    def store(file: Path, text: str) -> None:
+        if kernel.driver(NIC):
+            kernel.unplug(NIC)
+        kernel.store(file, text)
+
+    unplugging = mock.patch.object(pci, "store", store)
+    with unplugging, pytest.raises(api.PreparationFailed, match="must end first"):
+        prepared(node, CARD_NAME)
+    assert kernel.driver(CARD) == "acme"
+
+
+def test_a_card_with_its_own_number_does_not_wait_for_an_unplugged_one(
+    kernel: Kernel, node: Node
+) -> None:
+    kernel.unplug(NIC)
+    kernel.plug(NIC, 11, "vfio-pci")
+    prepared(node, CARD_NAME)
+    kernel.unplug(CARD)
+    kernel.unplug(SECOND)
+    assert "/dev/vfio/11" in node.prepare(node.claim(NIC_NAME)).devices
+
+
+def test_a_card_that_an_admin_rebinds_is_reported_as_such(kernel: Kernel, node: Node) -> None:
+    prepared(node, NIC_NAME)
+    kernel.rebind(NIC, NETWORK_DRIVER)
+    assert NIC_NAME not in node.devices()
+    assert node.health()[NIC_NAME].message.startswith(f"{NIC} was unbound from vfio-pci")
+
+
+def test_a_card_that_an_admin_rebinds_is_reset_for_the_next(kernel: Kernel, node: Node) -> None:
+    claim = prepared(node, NIC_NAME)
+    kernel.memory(NIC).write_text("secret")
+    kernel.rebind(NIC, NETWORK_DRIVER)
+    node.unprepare(claim)
+    assert kernel.memory(NIC).exists(), "it was reset under the host's driver"
+    prepared(node, NIC_NAME)
+    assert not kernel.memory(NIC).exists()
 
 
 def test_cards_that_come_back_with_swapped_numbers_are_lost(kernel: Kernel, node: Node) -> None:
@@ -368,9 +521,75 @@ def test_cards_that_come_back_with_swapped_numbers_are_lost(kernel: Kernel, node
 def test_the_card_of_a_forgotten_claim_is_reset_for_the_next(kernel: Kernel, node: Node) -> None:
     forgotten = prepared(node, NIC_NAME)
     kernel.memory(NIC).write_text("secret")
-    with mock.patch.object(node.driver.loans, "give_back"):  # as `dra state repair --forget` does
-        node.unprepare(forgotten)
+    forget(node, forgotten)
     claim = prepared(node, NIC_NAME)
     assert not kernel.memory(NIC).exists()
     node.unprepare(claim)
     assert_with_host(kernel)
+    assert list(node.context.plugin_dir.glob("loans/*")) == []
+
+
+@pytest.mark.parametrize("second_is_gone", [False, True])
+def test_a_forgotten_card_is_recognized_by_any_of_its_functions(
+    kernel: Kernel, node: Node, second_is_gone: bool
+) -> None:
+    gone, left, driver = (SECOND, CARD, "acme") if second_is_gone else (CARD, SECOND, "acme-audio")
+    forget(node, prepared(node, CARD_NAME))
+    kernel.memory(left).write_text("secret")
+    kernel.unplug(gone)
+    claim = prepared(node, list(node.devices())[-1])
+    assert not kernel.memory(left).exists()
+    node.unprepare(claim)
+    assert kernel.driver(left) == driver
+
+
+def test_a_forgotten_card_whose_reset_fails_goes_to_nobody(kernel: Kernel, node: Node) -> None:
+    forget(node, prepared(node, NIC_NAME))
+    (kernel.devices / NIC / "reset").write_text("broken")
+    claim = node.claim(NIC_NAME)
+    for call in (node.prepare, node.unprepare):  # a failed unprepare taints the card
+        with pytest.raises(api.PreparationFailed, match="reset"):
+            call(claim)
+    (kernel.devices / NIC / "reset").write_text("")
+    node.unprepare(claim)
+    assert_with_host(kernel)
+
+
+DAMAGES: dict[str, Callable[[str], str]] = {
+    "empty": lambda text: "",
+    "no object": lambda text: "[]",
+    "no fields": lambda text: "{}",
+    "unknown field": lambda text: text.replace("{", '{"color": 1, ', 1),
+}
+
+
+@pytest.mark.parametrize("damage", DAMAGES)
+def test_a_damaged_loan_stops_only_its_own_card(kernel: Kernel, node: Node, damage: str) -> None:
+    claim = prepared(node, CARD_NAME)
+    (file,) = node.context.plugin_dir.glob("loans/*")
+    file.write_text(DAMAGES[damage](file.read_text()))
+
+    assert str(file) in node.pools()[0].problems[CARD]
+    assert node.health()[CARD_NAME].state == "Unhealthy"
+    assert list(node.devices()) == [NIC_NAME, CARD_NAME]
+    node.unprepare(prepared(node, NIC_NAME))
+    for call in (node.prepare, node.unprepare):
+        with pytest.raises(api.PreparationFailed, match=file.name):
+            call(claim)
+    assert kernel.driver(CARD) == "vfio-pci"
+
+
+def test_the_card_of_a_damaged_loan_returns_once_that_is_deleted(
+    kernel: Kernel, node: Node
+) -> None:
+    forget(node, prepared(node, CARD_NAME))
+    kernel.memory(SECOND).write_text("secret")
+    (file,) = node.context.plugin_dir.glob("loans/*")
+    file.write_text("")
+    late = node.claim(CARD_NAME)
+    assert list(node.devices()) == [NIC_NAME]
+    with pytest.raises(api.PreparationFailed, match=file.name):
+        node.prepare(late)
+    file.unlink()
+    node.prepare(late)
+    assert not kernel.memory(SECOND).exists()

@@ -53,3 +53,13 @@ def test_a_pod_gets_a_card(dra_sandbox: Sandbox, kernel: Kernel) -> None:
     assert kernel.driver(CARDS[0]) == "vfio-pci"
     dra_sandbox.delete("Pod", "vfio-user")
     assert kernel.driver(CARDS[0]) == NETWORK_DRIVER
+
+
+def test_a_card_whose_reset_fails_is_tainted(dra_sandbox: Sandbox, kernel: Kernel) -> None:
+    (kernel.devices / CARDS[0] / "reset").write_text("broken")
+    dra_sandbox.run_driver("node-1", DriverOnMadeUpKernel, kernel.options(CARDS[0]))
+    dra_sandbox.apply(CLASS, EXAMPLE)
+    dra_sandbox.wait(
+        "a taint", lambda: "unprepare-failed" in str(dra_sandbox.objects("ResourceSlice"))
+    )
+    assert dra_sandbox.get("Pod", "vfio-user")["status"]["phase"] == "Pending"

@@ -1,6 +1,7 @@
 """Runs the driver of ``examples/vfio`` in the guest, and starts it again whenever it is killed.
 
-If the file ``KILL`` exists, the driver is killed just before it next binds a card.
+If the file ``KILL`` exists, the driver is killed just before it next binds a card. The file
+``RESETS`` lists the functions that it has reset.
 """
 
 import importlib
@@ -10,6 +11,7 @@ import sys
 from pathlib import Path
 
 KILL = Path("/run/kill-before-bind")
+RESETS = Path("/run/resets")
 _PROJECT = Path(__file__).parents[4] / "examples/vfio"
 
 
@@ -25,10 +27,17 @@ def _kill_before_bind(event, arguments):
         os.kill(os.getpid(), signal.SIGKILL)
 
 
+def _record_reset(event, arguments):
+    if event == "open" and str(arguments[0]).endswith("/reset"):
+        with RESETS.open("a") as resets:
+            resets.write(f"{Path(arguments[0]).parent.name}\n")
+
+
 if __name__ == "__main__":
     driver = import_driver()  # only once, since it takes the emulator a minute
     while os.fork():
         if os.waitstatus_to_exitcode(os.wait()[1]) != -signal.SIGKILL:
             raise SystemExit("the driver has exited")
     sys.addaudithook(_kill_before_bind)
+    sys.addaudithook(_record_reset)
     raise SystemExit(driver.main())
