@@ -315,7 +315,7 @@ def test_after_a_reboot_a_claim_gets_its_card_under_the_new_number(node):
     assert node.ids("rng", new_group) == IDS["rng"]
     assert node.taints("rng") == set()
     assert "was unplugged" in node.kubelet("prepare", "nic")
-    node.publishes("nic", REMOVED)
+    node.publishes("nic", {"removed:NoSchedule"})
     until("the deleted claim is released", lambda: "stale claim released" in node.log())
     assert node.is_with_host("pair")
     node.end("nic")

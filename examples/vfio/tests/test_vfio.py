@@ -400,6 +400,21 @@ def test_after_a_reboot_a_claim_gets_no_other_card_at_its_address(
     assert kernel.driver(NIC) == "acme"
 
 
+@pytest.mark.parametrize("admin_access", [False, True])
+def test_after_a_reboot_a_pod_waits_for_a_card_that_comes_late(
+    kernel: Kernel, node: Node, admin_access: bool
+) -> None:
+    device = node.devices()[NIC_NAME]
+    claim = node.claim(NIC_NAME, admin_access=admin_access)
+    node.prepare(claim)
+    kernel.boot()
+    node.reboot()
+    assert node.pools()[0].evict_after(device) == 300
+    boot(kernel)
+    assert NIC_NAME in node.devices()
+    assert node.prepare(claim).env == {"VFIO_PCI_0000_01_00_0": NIC}
+
+
 def test_after_a_reboot_a_claim_gets_no_card_that_is_no_longer_named(
     kernel: Kernel, node: Node
 ) -> None:
