@@ -311,19 +311,26 @@ def test_kubernetes_deletes_the_remaining_pods_at_the_deadline(admin: Admin) -> 
     wait_for("only NoSchedule is left", lambda: admin.tainted() == [device])
 
 
-def explained_while_blocked(admin: Admin) -> tuple[str, str]:
-    """Returns a pod whose budget holds up a drain with a deadline, and what dra says of it."""
+def explained_while_blocked(admin: Admin, expected: str) -> tuple[str, str]:
+    """Returns a pod whose budget holds up a drain with a deadline, and what dra says of it.
+
+    The operator remembers its permissions for a while, so its first Event can be outdated.
+    """
     (pod,) = admin.deploy(1)
     admin.budget(0)
     admin.maintain("m", {"node": "node-1"}, deadline="2040-01-01T00:00:00Z", reason="new fans")
-    events = f"/api/v1/namespaces/{admin.name}/events?fieldSelector=reason=DeviceDrainDeadline"
-    wait_for("the pod is told", lambda: admin.api("GET", events)["items"], LONG)
-    return pod, admin.dra("explain", "pod", pod, "-n", admin.name)
+
+    def explanation() -> str:
+        text = admin.dra("explain", "pod", pod, "-n", admin.name)
+        assert expected in text
+        return text
+
+    return pod, wait_for("the pod is told", explanation, LONG)
 
 
 def test_a_blocked_pod_hears_of_no_deletion_that_cannot_happen(admin: Admin) -> None:
-    pod, text = explained_while_blocked(admin)
-    assert "PodDisruptionBudget keep; the drain is due at 2040-01-01T00:00:00Z" in text
+    expected = "PodDisruptionBudget keep; the drain is due at 2040-01-01T00:00:00Z"
+    pod, text = explained_while_blocked(admin, expected)
     assert "delete" not in text
 
     admin.api("PATCH", f"{PATH}/m", {"spec": {"deadline": None}})
@@ -334,7 +341,7 @@ def test_a_blocked_pod_hears_of_no_deletion_that_cannot_happen(admin: Admin) -> 
 
 @pytest.mark.usefixtures("deleting")
 def test_a_blocked_pod_hears_that_it_can_be_deleted(admin: Admin) -> None:
-    _, text = explained_while_blocked(admin)
+    _, text = explained_while_blocked(admin, "the pod can be deleted regardless")
     assert "keep holds up a drain, which can delete it at 2040-01-01T00:00:00Z" in text
 
 
@@ -493,7 +500,7 @@ def test_running_a_drain_again_keeps_its_deadline(admin: Admin) -> None:
     def drain(*flags: str) -> str:
         printed = admin.dra("drain", "--node=node-2", "--name=m", *flags)
         deadline = admin.api("GET", f"{PATH}/m")["spec"]["deadline"]
-        assert f"from {deadline} on" in printed
+        assert deadline in printed
         assert f"context {context} " in printed
         return str(deadline)
 

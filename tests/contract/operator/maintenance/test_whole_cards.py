@@ -138,6 +138,10 @@ def test_drains_of_0_12_0_are_finished_and_undone(node, released):
 
         node.dra("drain", "b0", "--yes", "--timeout=1s")
         wait_for("the region's pod is evicted", lambda: node.remaining() == {"gpu-1", "render-1"})
-        assert node.dra("undrain", node.uuid, "b0").status == 0
+        undone = node.dra("undrain", node.uuid, "b0")
+        assert undone.status == 1  # the shrunk drain counts as named
+        advice = undone.err.partition("; run: dra ")[2]
+        assert advice.startswith("undrain --name ")
+        assert node.dra(*advice.split()).status == 0
     assert node.phases() == []
     assert node.tainted() == set()
