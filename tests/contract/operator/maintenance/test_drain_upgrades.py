@@ -56,6 +56,8 @@ def test_a_drain_is_finished_and_undone_after_an_upgrade(cluster, node, tmp_path
     device = "gpu-0", f"--kubeconfig={cluster.kubeconfig}"
     with node.operator(*FLAGS, program=earlier_release.program(root, "dra_operator")):
         command = [*earlier_release.program(root, "dra_cli"), "drain", *device, "--timeout=1s"]
+        if release in earlier_release.since("0.13.0"):  # they ask for a pod without a controller
+            command.append("--yes")
         subprocess.run(command, stdin=subprocess.DEVNULL, check=False)
         wait_for("the eviction", lambda: node.remaining() == {"gpu-1"})
     (maintenance,) = cluster.api("GET", PATH)["items"]

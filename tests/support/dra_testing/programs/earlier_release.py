@@ -27,6 +27,7 @@ RELEASES = {
     "0.10.0": "97f4f445",
     "0.11.0": "b5ce384c",
     "0.12.0": "415275e2",
+    "0.13.0": "061800f1",
 }
 FIRST = RELEASES["1037c30"]
 #: The release to which users can roll back.
