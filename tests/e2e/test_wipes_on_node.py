@@ -115,8 +115,14 @@ def test_the_runbook_frees_a_node_whose_wipe_always_hangs(cluster_node, pods, ru
         script = pages.scripts("operate/runbooks.md", "DeviceDriverCallHung")[0]
         return pages.shell(cluster_node, script.splitlines()[1], NODE=cluster_node.node.name)
 
+    def hangs():
+        # The Node also has the Events of earlier tests.
+        return [
+            line for line in node_events().splitlines() if "ClaimCallHung" in line and uid in line
+        ]
+
     def wait_for_hang(count):
-        wait_for("the Event", lambda: node_events().count("ClaimCallHung") == count, pages.TIMEOUT)
+        wait_for("the Event", lambda: len(hangs()) == count, pages.TIMEOUT)
 
     with run_driver("first", "--claim-timeout=5"):
         create(pods, "dead", "board-0")
