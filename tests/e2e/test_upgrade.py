@@ -27,7 +27,8 @@ OLD_OVERLAY = REPOSITORY / "tests" / "data" / "releases" / RELEASE / "manifests"
 SETS = "sets: {zero: {nodes: [/dev/zero], alias: /dev/mine, shares: 10}, kvm: null}"
 NAMED_SETS = SETS.replace("kvm:", "fuse: {enabled: true}, kvm:")
 #: For a pod that starts between the old and the new driver. The kubelet tries again.
-NO_DRIVER = "is not registered|code = Unavailable"
+#: gRPC cancels a call that arrives just as its server stops.
+NO_DRIVER = "is not registered|code = Unavailable|code = Canceled desc = CANCELLED"
 
 
 @pytest.fixture
