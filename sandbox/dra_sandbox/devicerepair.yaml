@@ -105,6 +105,13 @@ spec:
                   type: string
                 reason: {description: "The reason why the repair is Failed or Cancelled, as one CamelCase word such as NeedsReboot.", type: string}
                 message: {description: "A human-readable description of what the repair is waiting for, or why it ended.", type: string}
+                card:
+                  description: The fields that spec.card leaves out, as the operator has found them.
+                  type: object
+                  properties:
+                    node: {description: The name of the card's node., type: string}
+                    uuid: {description: The UUID of the card., type: string}
+                    pciAddress: {description: The PCI address of the card., type: string}
                 startTime: {description: The time when the repair started., type: string, format: date-time}
                 completionTime:
                   description: >-

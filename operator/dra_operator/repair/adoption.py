@@ -93,6 +93,7 @@ def _restored(record: DeviceRepair, maintenance: JSON, now: datetime) -> Repair:
             # Only the reason NeedsReboot shows that a reboot is still due. For any other reason
             # that is unknown, and the reboot is assumed to have happened.
             has_happened=record.reason != Reason.NEEDS_REBOOT.value,
+            approved_boot_id=record.approved_boot_id,
         ),
     )
     if not record.reason and record.phase != Outcome.FAILED:

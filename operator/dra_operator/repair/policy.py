@@ -195,8 +195,7 @@ class PolicyRunner:
         self.problem = self._refusal(error)
         stopped = tuple(replace(repair, waiting_since=None) for repair in policy.repairs)
         plan = Plan(stopped, policy.latched, policy.mass_fault, self.problem)
-        plan = replace(plan, awaiting_approval=policy.still_awaiting_approval)
-        self._store(policy, policy.repairs, plan)
+        self._store(policy, policy.repairs, plan.with_waiting_cards_of(policy))
         return _WAITING
 
     def _refusal(self, error: ApiError | InvalidValue) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Final
 
@@ -55,6 +55,8 @@ class Report:
     started_at: datetime | None = None
     #: When the phase began, if that was not now.
     since: datetime | None = None
+    #: The card as the operator has found it, in the form of ``spec.card``.
+    card: JSON = field(default_factory=dict)
 
 
 def ending_of(repair: Repair) -> tuple[Ending, str]:
@@ -85,6 +87,7 @@ def of_repair(repair: Repair, paused_message: str = "") -> Report:
         paused_message=paused_message if repair.is_open and not is_failed else "",
         started_at=repair.started_at,
         since=repair.since,
+        card=device_repair.card_of_repair(repair),
     )
 
 
@@ -124,10 +127,12 @@ def status(
     for data in maintenances:
         evicted |= {item["uid"]: item for item in data.get("status", {}).get("evictedPods", ())}
     attempts = before.get("attempts", [])
+    found = {key: value for key, value in report.card.items() if key not in record.spec["card"]}
     fields = {
         "phase": str(report.phase),
         "reason": str(report.reason),
         "message": truncate(report.message),
+        "card": found or before.get("card"),
         "startTime": before.get("startTime") or started,
         "completionTime": completed,
         "attempts": attempts if pods is None else _attempts(attempts, pods),
@@ -225,9 +230,7 @@ def labels(record: DeviceRepair) -> dict[str, str]:
         is_gone = ending in (Ending.REPLACED, Ending.NODE_DELETED)
         state = State.CARD_GONE if is_gone else State.CLOSED
     progress = record.progress
-    derived = device_repair.labels_of(record.spec)
-    if progress and progress.node:  # a manual request's spec may omit the node
-        derived[device_repair.NODE_LABEL] = device_repair.label_value(progress.node)
+    derived = device_repair.labels_of(record.spec | {"card": record.found_card})
     return derived | {
         device_repair.RETRY_LABEL: "true" if progress and progress.is_postponed else "",
         device_repair.STATE_LABEL: state.value,

@@ -86,14 +86,9 @@ def approve_some(cluster, rng, chance):
 
 
 def unapproved(cluster):
-    """Returns the repairs of faults that neither an approval nor a node's reboot has started."""
+    """Returns the repairs of faults that no approval has started."""
     records = [record for record in cluster.history() if record.trigger is Trigger.FAULT]
-    approved = [record for record in records if record.name.startswith("repair-approved-")]
-    nodes = {record.node for record in approved if cluster.boots[record.node] > 1}
-    nodes |= {record.node for record in approved if record.boot_id or record.reason}
-    return [
-        record.name for record in records if record not in approved and record.node not in nodes
-    ]
+    return [record.name for record in records if not record.name.startswith("repair-approved-")]
 
 
 def happen(cluster, rng):  # noqa: C901 - one case for each thing that can happen
