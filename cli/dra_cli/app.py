@@ -46,7 +46,7 @@ _TASKS = {
         "drain": ("drain.drain", "Cordon devices and evict their pods"),
         "undrain": ("drain.undrain", "Return drained or cordoned devices to service"),
         "uncordon": ("drain.undrain", "Return devices to service (an alias of undrain)"),
-        "repair": ("repair", "Repair a card, or list past repairs"),
+        "repair": ("repair.repair", "Repair a card, or list past repairs"),
     },
     "Run a driver": {
         "manifests": ("manifests", "Copy the chart, examples and Dockerfile to a directory"),

@@ -167,18 +167,23 @@ def stopped_pods(
 
 def history(client: ApiClient, card: str | None, node: str, policy: str) -> list[DeviceRepair]:
     """Returns the repairs that match the filters, oldest first."""
-    records = [
-        record
-        for record in _records(client, "")
-        if node in ("", record.node) and policy in ("", record.policy)
-        if card is None or is_named(record, card)
-    ]
+    records = [record for record in _records(client, "") if matches(record, card, node, policy)]
     return sorted(records, key=lambda record: (record.time, record.name))
+
+
+def matches(record: DeviceRepair, card: str | None, node: str, policy: str) -> bool:
+    """Applies the filters of ``dra repair list``."""
+    if policy not in ("", record.policy):
+        return False
+    if node and node != record.found_card.get("node"):
+        return False
+    return card is None or is_named(record, card)
 
 
 def is_named(record: DeviceRepair, text: str) -> bool:
     """Returns whether ``text`` names the repair's card by UUID, PCI address or device name."""
-    card = Selector(uuid=record.uuid, address=record.spec["card"].get("pciAddress", ""))
+    found = record.found_card
+    card = Selector(uuid=found.get("uuid", ""), address=found.get("pciAddress", ""))
     return is_card_of(card, text) or f"/{record.device}".endswith(f"/{text}")
 
 

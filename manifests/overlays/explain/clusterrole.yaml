@@ -54,9 +54,13 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [list]
-  # For `dra doctor`: objects that wait for the operator.
+  # For `dra doctor`: objects that wait for the operator. get: for `kubectl describe`, as it advises.
   - apiGroups: [dragoman.internal]
     resources: [devicemaintenances, devicerepairpolicies, devicerepairs]
+    verbs: [get, list]
+  # For `dra repair start --dry-run`.
+  - apiGroups: [policy]
+    resources: [poddisruptionbudgets]
     verbs: [list]
   - nonResourceURLs: [/metrics]
     verbs: [get]

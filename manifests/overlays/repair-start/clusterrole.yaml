@@ -10,6 +10,13 @@ rules:
   # To find the card and its policy.
   - apiGroups: [dragoman.internal]
     resources: [devicerepairpolicies]
+    verbs: [get, list]
+  # To see what holds up a repair's drain.
+  - apiGroups: [dragoman.internal]
+    resources: [devicemaintenances]
+    verbs: [get]
+  - apiGroups: [policy]
+    resources: [poddisruptionbudgets]
     verbs: [list]
   - apiGroups: [resource.k8s.io]
     resources: [deviceclasses, devicetaintrules, resourceclaims, resourceslices]

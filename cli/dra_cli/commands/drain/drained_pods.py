@@ -39,6 +39,8 @@ class Users:
     total: int = 0
     #: Those whose claim tolerates a drain's taint. Only a deadline can remove them.
     tolerant: Collection[Pod] = ()
+    #: The pods that use only other devices, on a node that was asked for.
+    neighbours: Mapping[Pod, JSON] = field(default_factory=dict)
 
     def evicted(self, *, has_deadline: bool) -> Self:
         """Returns the users that a drain may remove."""
@@ -48,16 +50,23 @@ class Users:
         return replace(self, pods=pods)
 
 
-def users(client: ApiClient, devices: Collection[DeviceId]) -> Users:
+def users(
+    client: ApiClient,
+    devices: Collection[DeviceId],
+    node: str = "",
+    on_node: Collection[DeviceId] = (),
+) -> Users:
     """Returns the users of the devices, except through admin access. Raises ApiError.
 
-    Pods are listed only if a claim has one of the devices.
+    With ``node`` and its devices ``on_node``, it also finds the neighbours there. Without, pods are
+    listed only if a claim has one of the devices.
     """
     stored = list_objects(client, f"{RESOURCES}/resourceclaims", "ResourceClaim")
     claims = {(claim.namespace, claim.name): claim for claim in map(reduced.claim, stored)}
-    if all(_devices_of(claim).isdisjoint(devices) for claim in claims.values()):
+    if not node and all(_devices_of(claim).isdisjoint(devices) for claim in claims.values()):
         return Users()
     pods = {}
+    neighbours = {}
     tolerant = set()
     total = 0
     for item in filter(reduced.has_claims, list_objects(client, f"{CORE}/pods", "Pod")):
@@ -70,9 +79,16 @@ def users(client: ApiClient, devices: Collection[DeviceId]) -> Users:
                 if _tolerates_drain(claim, devices):
                     tolerant.add(pod)
         total += bool(used)
+        is_on_node = bool(used) and pod.node == node  # its device may be attached over a network
         if not used.isdisjoint(devices):
             pods[pod] = item
-    return Users({pod: pods[pod] for pod in sorted(pods, key=str)}, total, tolerant)
+        elif is_on_node or not used.isdisjoint(on_node):
+            neighbours[pod] = item
+    return Users(_by_name(pods), total, tolerant, _by_name(neighbours))
+
+
+def _by_name(pods: Mapping[Pod, JSON]) -> dict[Pod, JSON]:
+    return {pod: pods[pod] for pod in sorted(pods, key=str)}
 
 
 def _devices_of(claim: ClaimInUse) -> set[DeviceId]:

@@ -9,7 +9,7 @@ from dra_cli.commands.drain import drained_pods
 from dra_cli.inputs import cluster
 from dra_cli.outputs import explanations
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.control.maintenance import ANY_DRAIN_TAINT, TAINT_KEY
+from dra_core.control.maintenance import ANY_DRAIN_TAINT, TAINT_KEY, Phase
 from dra_core.errors import DraError, counted
 from dra_core.model.devices import DeviceId
 from dra_core.simulation.simulation import Simulation, is_recreated
@@ -24,6 +24,22 @@ if TYPE_CHECKING:
 _TAINT: Final = {"key": TAINT_KEY, "value": ANY_DRAIN_TAINT.value, "effect": "NoSchedule"}
 #: So many of the pods that would find no device are listed with the reasons.
 _EXPLAINED: Final = 3
+
+
+def pod_lines(
+    devices: Collection[DeviceId], users: drained_pods.Users | None, *, evicts: bool
+) -> Iterator[str]:
+    """Yields the number of devices, and the fate of each pod. ``users`` is None if unknown."""
+    what = f"would {'drain' if evicts else 'cordon'} {counted(len(devices), 'device')}"
+    if users is None:
+        yield f"{Phase.DRY_RUN.value}: {what}"
+        return
+    yield f"{Phase.DRY_RUN.value}: {what} with {counted(len(users.pods), 'pod')}"
+    for pod in users.pods:
+        fate = "would be evicted" if evicts else "could finish"
+        if evicts and not pod.controller:
+            fate += "; no controller recreates it"
+        yield f"  pod {pod}: {fate}"
 
 
 def forecast(client: ApiClient, devices: Collection[DeviceId], notice: Notice) -> list[str]:

@@ -1,0 +1,1 @@
+"""``dra repair start`` and ``dra repair list``."""
