@@ -6,6 +6,8 @@ Each test has a node and a policy of its own. A thread stands in for the kubelet
 import contextlib
 import os
 import random
+import re
+import shlex
 import threading
 
 import pytest
@@ -13,10 +15,12 @@ import pytest
 from dra_core.control import maintenance
 from dra_core.repair import device_repair, repair_policy
 from dra_core.repair.device_repair import DeviceRepair
+from dra_core.repair.repair_pods import role_of
 from dra_core.repair.repair_policy import Policy
-from dra_core.wire.pods import has_condition
+from dra_core.wire.pods import has_condition, has_ended
 from dra_testing.api.fault_proxy import FaultProxy
 from dra_testing.api.namespace import RESOURCES
+from dra_testing.e2e import advice
 from dra_testing.objects.builders import resource_slice
 from dra_testing.operator import operator_process
 from dra_testing.operator.ending_pods import ending_pods_without_grace
@@ -38,6 +42,9 @@ LONG = 120.0
 RESET, LOST, BROKEN = "48", "79", "64"
 #: The last release without requireApproval.
 WITHOUT_APPROVAL = "061800f1"
+#: The last release in which an approval included the reboot.
+WITHOUT_REBOOT_APPROVAL = "8bd2ce7f"
+RESET_POD = {"template": "check", "exitCodes": {"needsReboot": 75}}
 
 
 @pytest.fixture(scope="module")
@@ -61,6 +68,7 @@ class Node(EvictionHarness):
         self.cards = [Card(self.name, number, number) for number in range(4)]
         self._process = contextlib.ExitStack()
         self._is_over = threading.Event()
+        self.reset_exit_code = 0
         self._kubelet = threading.Thread(target=self._pass_tests)
         self._kubelet.start()
         cluster.api("POST", "/api/v1/nodes", {"metadata": {"name": self.name}})
@@ -83,8 +91,13 @@ class Node(EvictionHarness):
         path = f"{NAMESPACE}/pods/{pod['metadata']['name']}"
         if "deletionTimestamp" in pod["metadata"]:
             self.cluster.api("DELETE", f"{path}?gracePeriodSeconds=0")
-        elif pod["status"]["phase"] != "Succeeded":
-            self.cluster.api("PATCH", f"{path}/status", {"status": {"phase": "Succeeded"}})
+        elif not has_ended(pod):
+            status = {"phase": "Succeeded"}
+            if role_of(pod) == "repair" and self.reset_exit_code:
+                state = {"terminated": {"exitCode": self.reset_exit_code}}
+                container = {"name": "c", "image": "none", "state": state}
+                status = {"phase": "Failed", "containerStatuses": [container]}
+            self.cluster.api("PATCH", f"{path}/status", {"status": status})
 
     def close(self):
         self._process.close()
@@ -141,6 +154,30 @@ class Node(EvictionHarness):
         for card in self.cards:
             card.taint = None
         self.publish()
+
+    def report(self, xids):
+        """Taints the cards with these numbers, and waits until all of them are listed."""
+        for number, xid in xids.items():
+            self.cards[number].taint = {"key": XID, "value": xid, "effect": "NoSchedule"}
+        self.publish()
+        self.wait_listed(len(xids))
+
+    def job_on(self, number):
+        """Starts a Job on a card, which one eviction would fail."""
+        self.pod_with(f"gpu-{number}", "train", driver=DRIVER)
+        pod_spec = {"restartPolicy": "Never", "containers": [{"name": "c", "image": "none"}]}
+        spec = {
+            "backoffLimit": 0,
+            "managedBy": "example.com/nobody",
+            "template": {"spec": pod_spec},
+        }
+        body = {"metadata": {"name": "train"}, "spec": spec}
+        job = self.cluster.api("POST", f"/apis/batch/v1/namespaces/{self.name}/jobs", body)
+        owner = {"apiVersion": "batch/v1", "kind": "Job", "name": "train", "controller": True}
+        metadata = {"ownerReferences": [owner | {"uid": job["metadata"]["uid"]}]}
+        self.cluster.api(
+            "PATCH", f"/api/v1/namespaces/{self.name}/pods/train", {"metadata": metadata}
+        )
 
     def wait_listed(self, count, policy="gpus"):
         wait_for(
@@ -224,6 +261,161 @@ def test_one_approval_drains_all_waiting_cards_before_the_reboot(node):
     node.publish()
     node.boot("2")
     node.wait_phases("Returned", "Returned", "Returned")
+
+
+def test_a_job_outlasts_the_reset_of_another_card_that_asks_for_a_reboot(node):
+    node.create_policy(repair=RESET_POD, maxFailed=2)
+    node.job_on(0)
+    node.reset_exit_code = 75
+    node.report({0: RESET, 3: RESET})
+    idle = f"{node.name}/gpu-3"
+
+    reset = node.dra("repair", "start", idle, "--timeout=3m")
+    assert reset.rows[-1].startswith("The reboot waits for approval"), reset
+    node.wait_listed(2)
+    refused = node.dra("repair", "start", idle)
+    assert f"Job {node.name}/train would fail for good" in refused.err
+    assert refused.status == 1
+    assert node.remaining() == {"train"}
+    assert not node.asks_for_reboot()
+    listed = node.dra("repair", "list").out
+    assert "Failed (NeedsReboot), its reboot awaits approval" in listed
+
+    approved = node.dra("repair", "start", idle, "--yes", "--timeout=3m")
+    assert approved.status == 0, approved
+    wait_for("the request", node.asks_for_reboot, LONG)
+    assert node.remaining() == set()
+    assert "reboot approved" in node.dra("repair", "list").out
+    cards = node.dra("repair", "list", "--by=card", "-o=json").json()["cards"]
+    assert [card["faults"] for card in cards] == [1, 1]
+
+
+def test_the_reboot_for_an_idle_card_asks_because_of_a_job_on_a_sound_one(node):
+    node.create_policy()
+    node.job_on(0)
+    node.report({3: LOST})
+    refused = node.dra("repair", "start", f"{node.name}/gpu-3")
+    assert f"end in the reboot: {node.name}/train" in refused.err
+    assert f"Job {node.name}/train would fail for good" in refused.err
+    assert node.records() == []
+    assert node.remaining() == {"train"}
+
+
+@pytest.mark.parametrize("role", ["explain", "repair-start"])
+def test_each_role_can_preview_an_approval_with_its_budgets(node, role, pytestconfig):
+    node.create_policy()
+    node.claim("web", "gpu-0", driver=DRIVER)
+    node.pod("web", "web", app="web")
+    node.budget(1, "web", app="web")
+    node.report({0: RESET})
+    kubeconfig = node.cluster.kubeconfig
+    if pytestconfig.getoption("--cluster") != "sandbox":  # that has no RBAC
+        node.cluster.kubectl("apply", "-k", str(MANIFESTS / "overlays" / role))
+        binding = f"--user={role}", f"--clusterrole=dra-{role}"
+        node.cluster.kubectl("create", "clusterrolebinding", node.name, *binding)
+        kubeconfig = node.cluster.kubeconfig_for(role)
+    command = "repair", "start", f"{node.name}/gpu-0", "--dry-run", f"--kubeconfig={kubeconfig}"
+    wait_for("the role applies", lambda: dra(*command).status == 0)
+
+    preview = dra(*command)
+    assert f"pod {node.name}/web: would be evicted; no controller recreates it" in preview.rows
+    assert f"PodDisruptionBudget {node.name}/web allows no eviction of web now" in preview.out
+    assert node.records() == []
+    if kubeconfig != node.cluster.kubeconfig:
+        node.cluster.kubectl("describe", "devicerepairpolicy", "gpus", f"--as={role}")
+
+
+def test_the_lists_show_what_waits_and_who_approved(node, pytestconfig):
+    node.create_policy()
+    node.report({0: RESET, 1: RESET})
+    if pytestconfig.getoption("--cluster") != "sandbox":  # those tests have no kubectl
+        header, row = node.cluster.kubectl("get", "devicerepairpolicy", "gpus").splitlines()
+        assert row.split()[header.split().index("UNAPPROVED")] == "2"
+    assert node.dra("repair", "list").out.count("awaits approval") == 2
+
+    node.approve(node.cards[0].uuid)
+    named = {"driver": DRIVER, "pool": node.name, "device": "gpu-1"}
+    spec = {"policy": "gpus", "trigger": "Fault", "card": named}
+    body = {**device_repair.KIND, "metadata": {"name": "repair-by-hand"}, "spec": spec}
+    node.cluster.api("POST", device_repair.PATH, body)
+    wait_for("a repair begins", lambda: len(node.policy().repairs) == 1, LONG)
+    for card in node.cards:
+        card.taint = None
+    node.publish()
+    node.wait_phases("Returned", "Returned")
+
+    def repairs(*arguments):
+        return node.dra("repair", "list", "-o=json", *arguments).json()["repairs"]
+
+    review = {"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}
+    answer = node.cluster.api("POST", "/apis/authentication.k8s.io/v1/selfsubjectreviews", review)
+    (approved,) = repairs(node.cards[0].uuid)
+    assert approved["requestedBy"] == answer["status"]["userInfo"]["username"]
+    for name in (node.cards[1].uuid, node.cards[1].address):
+        assert [item["name"] for item in repairs(name, "--node", node.name)] == ["repair-by-hand"]
+
+
+def test_the_runbook_postpones_a_fault_that_the_driver_keeps_reporting(node):
+    node.create_policy()
+    node.job_on(0)
+    node.report({0: RESET, 1: RESET})
+    runbook = advice.section("operate/runbooks.md", "DeviceRepairsAwaitApproval")
+    cordon, uncordon = re.findall("`kubectl dra ((?:un)?cordon .*?)`", runbook)
+
+    def follow(command):
+        command = command.replace("CARD", node.cards[0].uuid).replace("NAME", "later")
+        return node.dra(*shlex.split(command))
+
+    assert follow(cordon).status == 0
+    node.wait_listed(1)
+    assert node.policy().awaiting_approval[0].device.device == "gpu-1"
+    assert "devicemaintenance/later deleted" in follow(uncordon).rows
+    node.wait_listed(2)
+    assert node.remaining() == {"train"}
+
+
+def test_an_upgrade_and_a_rollback_with_a_reboot_evict_nobody_unasked(node, tmp_path):
+    earlier_release.unpack_or_skip(WITHOUT_REBOOT_APPROVAL, tmp_path)
+    earlier = earlier_release.program(tmp_path, "dra_operator")
+    node.start_operator(program=earlier)
+    node.create_policy(maxUnavailable=2)
+    node.report({3: LOST})
+    node.approve(node.cards[3].uuid)
+    wait_for("the request", node.asks_for_reboot, LONG)
+    node.job_on(0)
+    node.report({0: RESET})
+
+    node.start_operator()
+    wait_for("the new operator", lambda: node.policy().status.get("unapproved") == 1, LONG)
+    assert node.asks_for_reboot()
+    assert node.remaining() == {"train"}
+
+    node.change(spec={"dryRun": True})
+    wait_for("the request is withdrawn", lambda: not node.asks_for_reboot(), LONG)
+    node.change(spec={"dryRun": False})
+    node.wait_listed(2)  # the earlier approval does not include a new request
+    (waiting,) = (card for card in node.policy().awaiting_approval if card.repair)
+    body = device_repair.new("repair-reboot", waiting.approval.spec, waiting.annotations)
+    node.cluster.api("POST", device_repair.PATH, body)
+    wait_for("the request", node.asks_for_reboot, LONG)
+
+    node.change(spec={"dryRun": True})
+    node.start_operator(program=earlier)
+    node.change(spec={"attempts": 3})
+    wait_for(
+        "the earlier operator",
+        lambda: node.policy().status["observedGeneration"] == node.policy().generation,
+        LONG,
+    )
+    wait_for("the request is withdrawn", lambda: not node.asks_for_reboot(), LONG)
+    node.boot("2")
+    node.cards[3].taint = None
+    node.publish()
+    node.change(spec={"dryRun": False})
+    node.wait_phases("Returned", "Cancelled")
+    node.wait_listed(1)
+    assert node.remaining() == {"train"}
+    assert not node.asks_for_reboot()
 
 
 def test_approvals_wait_for_the_limits_under_a_new_leader(node):
