@@ -64,7 +64,7 @@ class Latches:
         for card, symptom in remembered:
             if device := fleet.selected(fleet.among(card), symptom.device):
                 uuid = card[0].uuid
-                is_replaced = _uuids_differ(uuid, fleet.cards(device.pool_id)[device].uuid)
+                is_replaced = fleet.cards(device.pool_id)[device].is_other_than(uuid)
                 yield symptom._replace(device=device, replaced_uuid=uuid if is_replaced else "")
 
     def of_unpublished_cards(
@@ -197,8 +197,8 @@ class LatchReader:
     def _is_published(self, latch: Latch) -> bool:
         """Returns whether the latch's own card is published. A replacement needs a test instead."""
         devices = self.fleet.among([latch.card])
-        uuids = {self.fleet.cards(device.pool_id)[device].uuid for device in devices}
-        return bool(devices) and not any(_uuids_differ(latch.card.uuid, uuid) for uuid in uuids)
+        cards = (self.fleet.cards(device.pool_id)[device] for device in devices)
+        return bool(devices) and not any(card.is_other_than(latch.card.uuid) for card in cards)
 
     def _stored_latches(self, inherited: Iterable[Latch]) -> Iterable[Latch]:
         """Returns the stored and inherited latches, plus those rebuilt from their cordons.
