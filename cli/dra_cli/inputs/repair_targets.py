@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from dra_cli.inputs import card_uuids
 from dra_cli.inputs.named_devices import NamedDevices, is_card_of
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.cel import CelError
@@ -167,7 +168,8 @@ def stopped_pods(
 
 def history(client: ApiClient, card: str | None, node: str, policy: str) -> list[DeviceRepair]:
     """Returns the repairs that match the filters, oldest first."""
-    records = [record for record in _records(client, "") if matches(record, card, node, policy)]
+    stored = card_uuids.completed(client, _records(client, ""))
+    records = [record for record in stored if matches(record, card, node, policy)]
     return sorted(records, key=lambda record: (record.time, record.name))
 
 

@@ -41,6 +41,8 @@ def check(value, schema):
 def _matches(labels, selector):
     if found := re.fullmatch(r"(\S+) notin \((.*)\)", selector):
         return labels.get(found[1]) not in found[2].split(",")
+    if found := re.fullmatch(r"(\S+) in \((.*)\)", selector):
+        return labels.get(found[1]) in found[2].split(",")
     if selector.startswith("!"):
         return selector[1:] not in labels
     terms = (term.partition("=") for term in selector.split(","))
