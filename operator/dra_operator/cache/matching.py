@@ -8,6 +8,7 @@ from weakref import WeakKeyDictionary
 
 from dra_core.cel import CelError
 from dra_core.control.maintenance import Selector
+from dra_core.model import vendors
 from dra_core.model.devices import DeviceId
 from dra_operator.cache.pools import StoredSlice
 
@@ -65,6 +66,8 @@ def _evaluate(selectors: Sequence[Selector], stored: StoredSlice) -> Match:
                 if selector.selects(device):
                     by_selector.setdefault(selector, []).append(device.id)
             except CelError as error:
+                if not vendors.is_hardware(device.id.driver, device.id.device):
+                    continue  # it has none of the attributes of a card
                 text = f"the expression fails for {device.id}: {error}; set driver or use has()"
                 errors[device.id] = text
     devices: frozenset[DeviceId] = frozenset().union(*by_selector.values())
