@@ -24,6 +24,7 @@ from dra_cli.doctor import (
     repairs,
     rollouts,
     stopped_drivers,
+    unpublished_devices,
     unready_drivers,
     unused_device_faults,
 )
@@ -82,7 +83,7 @@ CHECKS: Final = (
     Check(reboots.needed, "nodes that need a reboot"),
     Check(claims.overdue, "pods that should have ended", ("Pod",)),
     Check(claims.unused, "claims that no pod uses", ("Pod",)),
-    Check(claims.gone, "devices in use that are not published", ("ResourceSlice",)),
+    Check(unpublished_devices.gone, "devices in use that are not published", ("ResourceSlice",)),
     Check(claims.twice, "devices in two claims"),
     Check(claims.overcommitted, "capacity that is allocated beyond what a device has"),
     Check(claims.removed, "removed devices in use"),

@@ -157,14 +157,24 @@ def _beside_driver(node: str, driver: str, resource: str, view: View) -> Finding
 
 
 def old_kubelets(view: View) -> Iterator[Finding]:
-    """Reports nodes with devices whose kubelet is too old for DRA."""
+    """Reports nodes with devices whose kubelet is too old for DRA, or hangs when a driver idles."""
     for node in view.cluster.nodes():
-        version = node_problems.old_kubelet(node)
-        if not version:
+        old = node_problems.old_kubelet(node)
+        deadlocking = node_problems.deadlocking_kubelet(node)
+        drivers = _drivers_on(node, view) if old or deadlocking else []
+        if not drivers:
             continue
-        if drivers := _drivers_on(node, view):
-            text = f"its kubelet is {version}, so pods may not get the devices of {listed(drivers)}"
-            yield Finding(Code.KUBELET_OLD, f"Node {node['metadata']['name']}", text)
+        subject = f"Node {node['metadata']['name']}"
+        if old:
+            text = f"its kubelet is {old}, so pods may not get the devices of {listed(drivers)}"
+            yield Finding(Code.KUBELET_OLD, subject, text)
+        else:
+            text = (
+                f"its kubelet is {deadlocking}, which can stop calling {listed(drivers)} after 30 "
+                "idle minutes, so that pods hang without an Event"
+            )
+            advice = "upgrade the node to 1.34.2 or later; until then, restart a kubelet that hangs"
+            yield Finding(Code.KUBELET_OLD, subject, text, advice)
 
 
 def _selects(device_class: DeviceClass, device: PublishedDevice) -> bool:

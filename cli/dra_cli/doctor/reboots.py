@@ -5,17 +5,14 @@ from __future__ import annotations
 import json
 from collections import defaultdict
 from collections.abc import Iterator
-from typing import Final
 
 from dra_cli.doctor import repair_leftovers
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
 from dra_core.errors import listed
+from dra_core.model.vendors import LOST_TAINT
 from dra_core.repair.repair_states import REBOOT_CONDITION
 from dra_core.wire.pods import condition_of, has_condition
-
-#: NVIDIA's driver sets it for a GPU that has fallen off the bus.
-LOST_TAINT: Final = "gpu.nvidia.com/gpu-lost"
 
 
 def needed(view: View) -> Iterator[Finding]:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
-from dra_cli.doctor.claims import hidden_pools
+from dra_cli.doctor.unpublished_devices import hidden_devices
 from dra_cli.doctor.view import View
 from dra_cli.inputs.device_filters import Filters
 from dra_cli.inputs.named_devices import has_name
@@ -52,7 +52,7 @@ def find(
 ) -> list[UnlistedDevice]:
     """Returns the devices in use that are not among ``rows``, and that may match the filters.
 
-    Pools that a network driver hides are left out, unless that driver's pod is down. With a
+    Devices that a network driver may hide are left out, unless that driver's pod is down. With a
     ``client``, those pods are added to the snapshot first.
     """
     if filters.free or (filters.states and _STATES_IN_USE.isdisjoint(filters.states)):
@@ -65,14 +65,15 @@ def find(
     if not devices:
         return []
     view = View(snapshot, datetime.now(UTC))
-    hidden = hidden_pools(view)
+    candidates = [device.id for device in devices]
+    hidden = hidden_devices(view, candidates)
     if client is not None:
         published = {pool.id for pool in snapshot.devices.pools()}
-        missing = {device.id.pool_id for device in devices} - published
+        missing = {device.pool_id for device in hidden} - published
         # Doctor looks for the driver on the node that the pool is named after.
-        _read_driver_pods(client, snapshot, {pool for _, pool in missing & hidden})
-        hidden = hidden_pools(view)
-    return [device for device in devices if device.id.pool_id not in hidden]
+        _read_driver_pods(client, snapshot, {pool for _, pool in missing})
+        hidden = hidden_devices(view, candidates)
+    return [device for device in devices if device.id not in hidden]
 
 
 def notices(devices: Sequence[UnlistedDevice], snapshot: ClusterSnapshot) -> Iterator[str]:

@@ -8,13 +8,16 @@ from typing import Final
 from dra_core.allocation.placement.inter_pod_rules import labels_of
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import TAINT_KEY
+from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint
 from dra_core.pools.cards import cards
+from dra_core.pools.taints import single_device
+from dra_core.repair import waiting_cards
 from dra_core.repair.device_repair import DeviceRepair
 from dra_core.repair.repair_pods import REPAIR_LABEL, ROLE_LABEL, Role
-from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_progress import Repair, repair_name
 from dra_core.wire import JSON
-from dra_core.wire.pods import has_ended, node_of
+from dra_core.wire.pods import has_ended, node_of, status_of
 
 #: The phase shown for a recorded fault whose repair has not begun.
 _WAITING: Final = "Waiting"
@@ -58,13 +61,40 @@ def without_policy(cluster: ClusterSnapshot) -> Iterator[tuple[Repair, str]]:
 
 def _of_policies(cluster: ClusterSnapshot) -> Iterator[Repair]:
     for policy in cluster.objects.get("DeviceRepairPolicy", {}).values():
-        for item in (policy.get("status") or {}).get("repairs") or ():
-            try:
-                repair = Repair.read(item)
-            except (LookupError, TypeError, ValueError):
-                continue
-            if repair.is_out:
-                yield repair
+        yield from _of_policy(policy)
+
+
+def _of_policy(policy: JSON) -> Iterator[Repair]:
+    for item in (policy.get("status") or {}).get("repairs") or ():
+        try:
+            repair = Repair.read(item)
+        except (LookupError, TypeError, ValueError):
+            continue
+        if repair.is_out:
+            yield repair
+
+
+def devices_in_repair(cluster: ClusterSnapshot) -> set[DeviceId]:
+    """Returns the devices whose repair runs or waits, except under a dry run."""
+    devices: set[DeviceId] = set()
+    maintenances: set[str] = set()
+    for policy in cluster.objects.get("DeviceRepairPolicy", {}).values():
+        if (policy.get("spec") or {}).get("dryRun"):
+            continue
+        status = status_of(policy)
+        if status.get(waiting_cards.FIELD) or status.get("waiting"):
+            devices.update(card.device for card in waiting_cards.of_policy(policy))
+            maintenances.update(latch["name"] for latch in status.get("latched") or ())
+        for repair in _of_policy(policy):
+            devices |= repair.device_ids
+            maintenances.add(repair.name)
+    # The rules also name twins, virtual functions and the partitions of a waiting card.
+    for rule in cluster.devices.rules.by_key.values():
+        taint = rule.spec.taint
+        is_own = not maintenances.isdisjoint((taint.value, repair_name(taint.value)))
+        if taint.key == TAINT_KEY and is_own and (device := single_device(rule.spec)):
+            devices.add(device)
+    return devices
 
 
 def pause_role(pod: JSON) -> str:

@@ -11,9 +11,18 @@ from dra_core.wire import JSON
 
 def kubelet_minor(node: JSON) -> int | None:
     """Returns the minor version that the node's kubelet reports, such as 36, or None."""
-    version = ((node.get("status") or {}).get("nodeInfo") or {}).get("kubeletVersion")
-    match = re.match(r"v?1\.(\d{1,4})", str(version))
+    match = re.match(r"v?1\.(\d{1,4})", _kubelet_version(node))
     return int(match[1]) if match else None
+
+
+def _kubelet_version(node: JSON) -> str:
+    return str(((node.get("status") or {}).get("nodeInfo") or {}).get("kubeletVersion"))
+
+
+def deadlocking_kubelet(node: JSON) -> str:
+    """Returns the version of the kubelet if an idle connection to a driver can hang it, or ""."""
+    match = re.match(r"v?(1\.34\.[01])(?!\d)", _kubelet_version(node))
+    return match[1] if match else ""
 
 
 def old_kubelet(node: JSON) -> str:
