@@ -21,7 +21,8 @@ from dra_core.repair.repair_progress import Repair
 from dra_core.repair.repair_states import Phase
 from dra_core.repair.repair_steps import Wait
 from dra_core.wire.pods import is_deleting
-from dra_operator.repair import actions, guard_requests, guards, planning
+from dra_operator.cache.in_repair import InRepair
+from dra_operator.repair import actions, coverage, guard_requests, guards, planning
 from dra_operator.repair.actions import CreatePod, Step
 from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.history import History
@@ -71,6 +72,8 @@ class PolicyRunner:
         self.sightings = self._observer.sources.sightings
         #: The plan that the policy's status shows.
         self.plan = Plan()
+        #: The devices and nodes that this plan has in hand.
+        self.in_repair = InRepair()
         #: Why the last step could not carry on the repairs, or "".
         self.problem = ""
 
@@ -182,6 +185,7 @@ class PolicyRunner:
         policy = observed.policy
         self.problem = ""
         if self._store(policy, planning.adopted(observed), plan):
+            self.in_repair = coverage.in_repair(observed, plan, self._dependencies.store)
             self._observer.note_stored(policy, plan.latched)
             Reporter(self._dependencies, policy).report_dismissed(observed.latches.dismissed)
             self._history.record(observed, plan.repairs, plan.answers)
@@ -196,6 +200,7 @@ class PolicyRunner:
         stopped = tuple(replace(repair, waiting_since=None) for repair in policy.repairs)
         plan = Plan(stopped, policy.latched, policy.mass_fault, self.problem)
         self._store(policy, policy.repairs, plan.with_waiting_cards_of(policy))
+        self.in_repair = InRepair()
         return _WAITING
 
     def _refusal(self, error: ApiError | InvalidValue) -> str:

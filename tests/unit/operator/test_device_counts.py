@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from dra_core import wire
 from dra_core.cluster.inventory import list_devices
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.cluster.totals import totals
@@ -340,3 +341,31 @@ def test_pods_whose_claim_was_not_created_are_counted_by_namespace() -> None:
     counts.store.handle(PODS, "MODIFIED", refused)
 
     assert exported() == ['pods_without_claim{namespace="web"} 1.0']
+
+
+@pytest.mark.parametrize(
+    ("message", "metric"),
+    [
+        ("0/1 nodes are available: 1 cannot allocate all claims.", "claims_pending"),
+        (
+            (
+                'running PreBind plugin "DynamicResources": create claim for extended resources '
+                'ml/: resourceclaims "p-extended-resources-x" is forbidden: exceeded quota: gpus'
+            ),
+            "pods_without_claim",
+        ),
+    ],
+    ids=["no device is free", "a quota is full"],
+)
+def test_an_extended_resource_behind_a_quota_is_no_pending_claim(message: str, metric: str) -> None:
+    registry = Metrics()
+    store = Store(ClusterCache(lambda: datetime.now(UTC)), registry)
+    device_class = builders.device_class("gpu", DRIVER)
+    device_class["spec"]["extendedResourceName"] = "example.com/gpu"
+    counts = device_counts.DeviceCounts(store, registry, lambda: [wire.read(device_class)])
+    spec = {"containers": [{"name": "c", "resources": {"limits": {"example.com/gpu": "1"}}}]}
+    status = {"conditions": [{"type": "PodScheduled", "status": "False", "message": message}]}
+    store.handle(PODS, "ADDED", builders.pod("p", spec, namespace="ml", uid="p", status=status))
+    counts.report(export=True)
+    pattern = r"(?m)^dra_operator_(pods_without_claim|claims_pending){"
+    assert re.findall(pattern, registry.text()) == [metric]
