@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import ApiForbidden
+from dra_core.formats import is_dns_subdomain
 from dra_core.model.vendors import NVIDIA
 from dra_core.pools.cards import cards
 from dra_core.repair import card_history
@@ -23,8 +24,9 @@ def completed(client: ApiClient, records: Sequence[DeviceRepair]) -> list[Device
     """Returns copies of the records, with ``spec.card.uuid`` wherever it is known."""
     uuids = card_history.uuids(records, {})
     # The stored records of a GPU that is also published for passthrough can lack its UUID.
-    if not all(uuids[record.name] for record in records if record.device.driver == NVIDIA):
-        uuids = card_history.uuids(records, _published(client))
+    slots = (Slot.of(record.spec["card"]) for record in records if not uuids[record.name])
+    if nodes := {slot.node for slot in slots if slot.driver == NVIDIA and slot.address} - {""}:
+        uuids = card_history.uuids(records, _published(client, nodes))
     return [_with_uuid(record, uuids[record.name]) for record in records]
 
 
@@ -35,11 +37,14 @@ def _with_uuid(record: DeviceRepair, uuid: str) -> DeviceRepair:
     return DeviceRepair(record.data | {"spec": record.spec | {"card": card}})
 
 
-def _published(client: ApiClient) -> dict[Slot, str]:
+def _published(client: ApiClient, nodes: set[str]) -> dict[Slot, str]:
+    """Returns the UUID of each GPU of these nodes, or none if the user may not list slices."""
     snapshot = ClusterSnapshot(whole=True)
-    query = {"fieldSelector": f"spec.driver={NVIDIA}"}
+    path = f"{RESOURCES}/resourceslices"
     with contextlib.suppress(ApiForbidden):
-        snapshot.add(list_objects(client, f"{RESOURCES}/resourceslices", "ResourceSlice", query))
+        for node in sorted(filter(is_dns_subdomain, nodes)):
+            query = {"fieldSelector": f"spec.driver={NVIDIA},spec.nodeName={node}"}
+            snapshot.add(list_objects(client, path, "ResourceSlice", query))
     published = {}
     for pool in snapshot.devices.pools():
         for card in cards({device.id: device.traits for device in pool.devices}).values():
