@@ -155,7 +155,9 @@ def reason_not_evicted(claim: ClaimInUse, pod: Pod) -> str:
 
 def uses(claim: ClaimInUse, pod: Pod) -> bool:
     """Returns whether the pod uses the claim's devices. A pod that is terminating still does."""
-    return not reason_not_evicted(claim, replace(pod, deleting=False))
+    if pod.deleting:
+        pod = replace(pod, deleting=False)
+    return not reason_not_evicted(claim, pod)
 
 
 def outlasts(claim: ClaimInUse, pod: Pod) -> bool:
