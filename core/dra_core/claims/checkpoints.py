@@ -48,8 +48,8 @@ class Checkpoint:
     hardware: Mapping[DeviceId, Hardware] = empty_map()
     unconfirmed: bool = False
     details: Details = NO_DETAILS
-    #: :func:`allocated_at` at the kubelet's last call. The timestamp in ``claim`` can be older than
-    #: the running pod's, in the checkpoint of a release that lacks this field.
+    #: :func:`allocated_at` at the kubelet's last call, if the claim skips unprepare. The timestamp
+    #: in ``claim`` can be older than the running pod's, in a checkpoint that lacks this field.
     allocated_at: str = ""
     #: Caches the JSON of fields. Copies of a checkpoint share it, so two writes convert only once.
     converted: dict[str, tuple[object, str]] = field(

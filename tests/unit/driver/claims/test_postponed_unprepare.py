@@ -4,11 +4,13 @@ from dataclasses import replace
 
 import pytest
 
+from dra_core.claims import checkpoints
 from dra_core.errors import StorageError
 from dra_driver.claims import checkpoint_directory, kubelet_version, postponed_checks, unpreparer
 from dra_driver.claims.orphans import OrphanPolicy
 from dra_driver.claims.unpreparer import Step, UnprepareFacts, Users
-from dra_testing.driver.claims_in_memory import TICK, until
+from dra_testing.driver.claims_in_memory import DRIVER, TICK, until
+from dra_testing.programs.command_line import dra
 
 BOTH = ["running", "unstarted"]
 
@@ -201,33 +203,6 @@ def test_a_pod_that_joins_leaves_the_unprepare_to_the_kubelet_again(driver):
     assert driver.unprepare("shared") == ""
 
 
-@pytest.mark.parametrize("pods", [["new"], ["new", "newer"]], ids=" and ".join)
-def test_new_pods_get_a_wiped_device_although_the_end_went_unnoticed(driver, pods):
-    driver.start(recovers=False)
-    postpone(driver)
-
-    assert driver.prepare("shared", "gpu-0", pods=pods) == ""
-
-    assert driver.vendor.calls == ["prepare shared", "unprepare shared", "prepare shared"]
-
-
-@pytest.mark.parametrize(
-    ("pods", "calls"),
-    [
-        pytest.param(["new"], ["unprepare shared", "prepare shared"], id="alone"),
-        pytest.param(["running", "new"], [], id="beside a pod that may be running"),
-    ],
-)
-def test_after_an_outage_a_new_pod_gets_a_wiped_device_only_if_it_is_alone(driver, pods, calls):
-    driver.start(recovers=False)
-    assert driver.prepare("shared", "gpu-0", pods=["running"]) == ""
-    postpone_in_an_outage(driver)
-
-    assert driver.prepare("shared", "gpu-0", pods=pods) == ""
-
-    assert driver.vendor.calls[1:] == calls
-
-
 FIRST, SECOND = "2026-01-01T00:00:01Z", "2026-01-01T00:00:02Z"
 
 
@@ -237,29 +212,66 @@ def postpone_in_an_outage(driver):
     driver.server.failing.clear()
 
 
-@pytest.mark.parametrize(
-    ("at", "is_wiped"),
-    [pytest.param(SECOND, True, id="allocated again"), pytest.param(FIRST, False, id="not ended")],
-)
-@pytest.mark.parametrize("case", ["several pods", "a reboot", "a restart on a full disk"])
-def test_after_an_outage_the_timestamp_tells_whether_the_claim_has_ended(
-    driver, monkeypatch, case, at, is_wiped
-):
+@pytest.mark.parametrize("at", [FIRST, SECOND], ids=["same allocation", "allocated again"])
+@pytest.mark.parametrize("pods", [["new"], ["new", "newer"]], ids=" and ".join)
+@pytest.mark.parametrize("postpones", [kubelet_unprepares, postpone_in_an_outage])
+def test_the_next_pods_of_a_postponed_claim_cause_no_wipe(driver, postpones, pods, at):
+    """The pod "running" may have been deleted by force, and still run."""
     driver.start(recovers=False)
-    assert driver.prepare("shared", "gpu-0", pods=["running"], at=FIRST) == ""
-    with monkeypatch.context() as disk:
-        if case == "a restart on a full disk":
-            disk.setattr(checkpoint_directory, "write_atomically", refuse_to_write)
-        postpone_in_an_outage(driver)
-    if case == "a reboot":
-        driver.start(boot="second", recovers=False)
-    if case == "a restart on a full disk":
-        driver.start(recovers=False)
-    pods = ["one", "other"] if case == "several pods" else ["one"]
+    assert driver.prepare("shared", "gpu-0", pods=BOTH, at=FIRST) == ""
+    postpones(driver)
 
     assert driver.prepare("shared", "gpu-0", pods=pods, at=at) == ""
 
-    assert ("unprepare shared" in driver.vendor.calls) is is_wiped
+    assert driver.vendor.calls == ["prepare shared"]
+
+
+NEXT_CLAIMS = {
+    "another claim": ("next", "gpu-0"),
+    "the same claim with another device": ("shared", "gpu-1"),
+}
+
+
+@pytest.mark.parametrize("case", NEXT_CLAIMS)
+@pytest.mark.parametrize("note", ["", "first", "first\nrunning\nunstarted"])
+def test_a_note_of_any_format_leads_to_a_wipe_between_claims(driver, note, case):
+    assert driver.prepare("shared", "gpu-0", pods=BOTH) == ""
+    driver.start(recovers=False)
+    driver.checkpoint("shared").with_suffix(".postponed").write_text(note)
+    end(driver)
+    name, device = NEXT_CLAIMS[case]
+
+    assert driver.prepare(name, device, pods=["new"]) == ""
+
+    assert driver.vendor.calls == ["unprepare shared", f"prepare {name}"]
+
+
+@pytest.mark.parametrize("stored", ["", FIRST], ids=["no timestamp", "timestamp"])
+def test_a_repeated_prepare_needs_no_room_on_the_disk(driver, monkeypatch, stored):
+    driver.start(recovers=False)
+    assert driver.prepare("shared", "gpu-0", pods=["running"]) == ""
+    path = driver.checkpoint("shared")
+    checkpoint = replace(checkpoints.decode(path.read_bytes()), allocated_at=stored)
+    path.write_bytes(checkpoints.encode(checkpoint))
+    monkeypatch.setattr(checkpoint_directory, "write_atomically", refuse_to_write)
+
+    assert driver.prepare("shared", "gpu-0", pods=["running"], at=SECOND) == ""
+
+
+def test_dra_state_lists_the_claim_until_its_wipe_has_ended(driver):
+    """The manual has this check for a card that is to be pulled after a drain."""
+    folders = str(driver.folder / "plugin"), f"--cdi-dir={driver.folder / 'cdi'}"
+    command = "state", "inspect", *folders, f"--driver-name={DRIVER}"
+    postpone(driver)
+    driver.vendor.hold("unprepare shared")
+    end(driver)
+    driver.wait_for_call("unprepare shared")
+    assert "n1/gpu-0" in dra(*command).out
+
+    driver.vendor.release()
+
+    until(lambda: driver.holders() == set())
+    assert "n1/gpu-0" not in dra(*command).out
 
 
 def test_a_pod_that_has_started_without_a_call_keeps_its_data_when_another_joins(driver):
@@ -270,29 +282,6 @@ def test_a_pod_that_has_started_without_a_call_keeps_its_data_when_another_joins
     kubelet_unprepares(driver)
 
     assert driver.prepare("shared", "gpu-0", pods=["running", "third"], at=SECOND) == ""
-
-    assert driver.vendor.calls == ["prepare shared"]
-
-
-def test_two_allocations_that_were_taken_for_one_stay_one(driver):
-    driver.start(recovers=False)
-    assert driver.prepare("shared", "gpu-0", pods=["ended"], at=FIRST) == ""
-    postpone_in_an_outage(driver)
-    driver.start(recovers=False)
-    assert driver.prepare("shared", "gpu-0", pods=BOTH, at=SECOND) == ""
-    postpone_in_an_outage(driver)
-
-    assert driver.prepare("shared", "gpu-0", pods=["running", "third"], at=SECOND) == ""
-
-    assert "unprepare shared" not in driver.vendor.calls
-
-
-def test_the_pods_of_a_note_from_another_boot_prove_nothing(driver):
-    """A release without postponements may have prepared the claim for other pods since."""
-    postpone(driver)
-    driver.start(boot="second", recovers=False)
-
-    assert driver.prepare("shared", "gpu-0", pods=["new"]) == ""
 
     assert driver.vendor.calls == ["prepare shared"]
 
