@@ -5,7 +5,6 @@ The scheduler considers their devices free, but the driver refuses to prepare th
 
 from __future__ import annotations
 
-import random
 import threading
 import time
 from collections.abc import Collection
@@ -17,9 +16,11 @@ import structlog
 
 from dra_core.errors import StorageError
 from dra_core.model.claims import ClaimReference
+from dra_driver.claims.claim_reads import ClaimReads, End
 from dra_driver.claims.claim_recovery import Recoverer
 from dra_driver.claims.prepared_claims import PreparedClaims
 from dra_driver.claims.recovery_loop import INTERVAL
+from dra_driver.claims.unpreparer import Unpreparer
 from dra_driver.process.metrics import Metrics
 
 _log = structlog.get_logger(__name__)
@@ -47,11 +48,16 @@ class Orphans:
     def __init__(
         self,
         recoverer: Recoverer,
+        unpreparer: Unpreparer,
+        reads: ClaimReads,
+        *,
         prepared: PreparedClaims,
         policy: OrphanPolicy,
         metrics: Metrics,
     ) -> None:
         self._recoverer = recoverer
+        self._unpreparer = unpreparer
+        self._reads = reads
         self._prepared = prepared
         self._policy = policy
         self._suspected: set[ClaimReference] = set()
@@ -76,16 +82,8 @@ class Orphans:
 
     def _confirm(self) -> None:
         """Recover the claims that the API server has not confirmed since a reboot."""
-        # The first failed read ends the round, to spare the API server. The order is random, so
-        # that a claim that always fails cannot block the others.
-        claims = self._prepared.unconfirmed()
-        random.shuffle(claims)
-        for checkpoint in filter(None, map(self._prepared.read, claims)):
-            if not checkpoint.unconfirmed:
-                continue
-            if self._recoverer.is_orphan(checkpoint.claim.reference, checkpoint) is None:
-                return
-            self._recoverer.recover(checkpoint.claim.reference)
+        for reference, _ in self._reads.poll(self._prepared.unconfirmed()):
+            self._recoverer.recover(reference)
 
     def _due(self, claims: Collection[ClaimReference]) -> set[ClaimReference]:
         """Returns the claims to read now: suspected orphans, blocking claims, and a few others."""
@@ -101,18 +99,18 @@ class Orphans:
         return due
 
     def _is_orphan(self, claim: ClaimReference) -> bool:
-        return bool(self._recoverer.is_orphan(claim, self._prepared.read(claim.uid)))
+        return self._reads.end_of(claim, self._prepared.read(claim.uid)) is End.ENDED
 
     def _check(self) -> None:
         """Check the claims that are due. It holds one checkpoint at a time: they can be large."""
         others = dict.fromkeys(self._prepared.without_checkpoint())
         for checkpoint in filter(None, map(self._prepared.read, self._prepared.claims())):
             claim = checkpoint.claim.reference
-            if not self._recoverer.unpreparer.is_left_to_driver(checkpoint):
+            if not self._unpreparer.is_left_to_driver(checkpoint):
                 others[claim] = None
-            elif self._recoverer.is_orphan(claim, checkpoint):
+            elif self._reads.end_of(claim, checkpoint) is End.ENDED:
                 # The kubelet leaves unpreparing to the driver, so the claim is not reported.
-                self._recoverer.unprepare_orphan(claim)
+                self._unpreparer.unprepare_in_background(claim)
         orphans = set(filter(self._is_orphan, self._due(others)))
         confirmed = orphans & self._suspected
         self._suspected = orphans
@@ -120,4 +118,4 @@ class Orphans:
         for claim in confirmed:
             self._prepared.report_orphan(claim, unprepare=self._policy.unprepare)
             if self._policy.unprepare:
-                self._recoverer.unprepare_orphan(claim)
+                self._unpreparer.unprepare_in_background(claim)

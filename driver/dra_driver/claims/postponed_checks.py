@@ -6,17 +6,16 @@ not watch claims, so it reads them.
 
 from __future__ import annotations
 
-import random
 import threading
 import time
 
 import structlog
 
 from dra_core.errors import StorageError
-from dra_driver.claims.claim_recovery import Recoverer
+from dra_driver.claims.claim_reads import ClaimReads, End
 from dra_driver.claims.kubelet_version import KubeletVersion
 from dra_driver.claims.postponements import Postponements
-from dra_driver.claims.prepared_claims import PreparedClaims
+from dra_driver.claims.unpreparer import Unpreparer
 
 _log = structlog.get_logger(__name__)
 
@@ -34,13 +33,13 @@ class PostponedChecks:
     def __init__(
         self,
         postponements: Postponements,
-        prepared: PreparedClaims,
-        recoverer: Recoverer,
+        unpreparer: Unpreparer,
+        reads: ClaimReads,
         kubelet: KubeletVersion,
     ) -> None:
         self._postponements = postponements
-        self._prepared = prepared
-        self._recoverer = recoverer
+        self._unpreparer = unpreparer
+        self._reads = reads
         self._kubelet = kubelet
         self._wake = threading.Event()
         self._is_stopping = False
@@ -71,16 +70,6 @@ class PostponedChecks:
         self._wake.set()
 
     def _check(self) -> None:
-        # The first failed read ends the round, to spare the API server. The order is random, so
-        # that a claim that always fails cannot block the others.
-        claims = self._postponements.claims()
-        random.shuffle(claims)
-        for checkpoint in map(self._prepared.read, claims):
-            if checkpoint is None or not checkpoint.cdi:
-                continue  # the recovery restores a lost checkpoint, and repeats a failed unprepare
-            reference = checkpoint.claim.reference
-            has_ended = self._recoverer.is_orphan(reference, checkpoint)
-            if has_ended is None:
-                return
-            if has_ended:
-                self._recoverer.unprepare_orphan(reference)
+        for reference, end in self._reads.poll(self._postponements.claims()):
+            if end is End.ENDED:
+                self._unpreparer.unprepare_in_background(reference)

@@ -4,6 +4,7 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 from dra_core.model.claims import ClaimReference
+from dra_driver.claims.claim_reads import End
 from dra_driver.claims.orphans import OrphanPolicy, Orphans
 from dra_driver.process.metrics import Metrics
 
@@ -20,11 +21,16 @@ def rounds(count, *, orphan="", blocking=()):
             orphans.stop()
         return blocking if len(read) == 1 else ()
 
+    def end_of(claim, _checkpoint):
+        read[-1].append(claim.uid)
+        return End.ENDED if claim.uid == orphan else End.NOT_ENDED
+
     prepared = Mock(claims=list, unconfirmed=list, without_checkpoint=lambda: CLAIMS)
     prepared.pop_blocking_claims = pop_blocking_claims
     prepared.report_orphan = lambda claim, **_: reported.append(claim.uid)
-    repairs = SimpleNamespace(is_orphan=lambda c, _: read[-1].append(c.uid) or c.uid == orphan)
-    orphans = Orphans(repairs, prepared, OrphanPolicy(0.001, unprepare=False), Metrics())
+    reads = SimpleNamespace(end_of=end_of, poll=list)
+    policy = OrphanPolicy(0.001, unprepare=False)
+    orphans = Orphans(Mock(), Mock(), reads, prepared=prepared, policy=policy, metrics=Metrics())
     orphans.run()
     return read, reported
 

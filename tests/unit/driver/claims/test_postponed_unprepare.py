@@ -1,5 +1,6 @@
 """An old kubelet asks to unprepare a claim that another pod may still use."""
 
+import threading
 from dataclasses import replace
 
 import pytest
@@ -167,6 +168,28 @@ def test_it_is_no_orphan(driver, monkeypatch):
 
     until(lambda: driver.holders() == set())
     assert driver.reasons == []
+
+
+def test_an_orphan_check_that_hangs_delays_neither_the_wipe_nor_a_recovery(driver):
+    def serve(request, serve=driver.server.serve):
+        if request.path.endswith("/other") and threading.current_thread().name != "claim":
+            hangs.set()
+            assert answers.wait(60)
+        return serve(request)
+
+    hangs, answers = threading.Event(), threading.Event()
+    driver.start(orphans=OrphanPolicy(TICK, unprepare=False))
+    postpone(driver)
+    driver.server.serve = serve
+    assert driver.prepare("other", "gpu-1") == ""
+    assert hangs.wait(60)
+
+    end(driver)
+    driver.cdi_file("other").unlink()
+
+    until(lambda: driver.holders() == {"other"})
+    until(driver.cdi_file("other").exists)
+    answers.set()
 
 
 def test_it_is_unprepared_before_the_next_claim_gets_its_device(driver):
