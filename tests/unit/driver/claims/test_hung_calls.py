@@ -1,6 +1,7 @@
 """A serialized call that hangs, the claims that wait for it, and the restarts that end it."""
 
 import time
+import uuid
 
 import pytest
 
@@ -217,6 +218,125 @@ def test_a_forgotten_claim_does_not_hang_in_the_next_call_of_the_kubelet(serial)
 
     assert serial.vendor.calls == []
     assert list(serial.checkpoint("dead").parent.glob("dead.*")) == []
+
+
+# -- a prepare that the driver repeats by itself ---------------------------------------------------
+
+REBOOTED = {"boot": "second"}
+EDITS_CHANGED = {"edits_changed": True}
+
+
+def hang_in_prepare(driver, times, name="dead", **options):
+    """Starts the driver, and kills it once its own prepare of a claim is reported as hung."""
+    for _ in range(times):
+        driver.start(timeout=BRIEF, pools=None, **options)
+        driver.reasons.clear()
+        driver.vendor.hold(f"prepare {name}")
+        driver.controller.hardware.set_pools((POOL,))
+        until(lambda: "ClaimCallHung" in driver.reasons)
+        driver.crash()
+        if "boot" in options:  # the crash restores files, but deletes none
+            driver.cdi_file(name).unlink(missing_ok=True)
+
+
+def wait_until_given_up(driver):
+    until(lambda: driver.vendor.calls or "ClaimRecoveryFailed" in driver.reasons)
+    assert driver.vendor.calls == []
+
+
+@pytest.mark.parametrize("cause", [REBOOTED, EDITS_CHANGED], ids=["reboot", "edits_changed"])
+def test_after_two_hangs_of_a_prepare_the_node_is_free(serial, cause):
+    hang_in_prepare(serial, 2, **cause)
+
+    serial.start(**cause)
+
+    wait_until_given_up(serial)
+    assert "prepare has hung twice" in serial.notes[-1]
+    assert "no longer repeats it by itself" in serial.notes[-1]
+    assert serial.prepare("next", "gpu-1") == ""
+    assert "is in use" in serial.prepare("unlucky", "gpu-0")
+    assert serial.unprepare("dead") == ""
+    assert serial.vendor.calls == ["prepare next", "unprepare dead"]
+    assert list(serial.checkpoint("dead").parent.glob("dead.*")) == []
+
+
+def test_a_claim_of_unknown_devices_blocks_no_other_once_its_prepare_is_given_up(serial):
+    uid = str(uuid.UUID(int=1))  # a damaged file of another name is ignored
+    assert serial.unprepare("dead") == ""
+    assert serial.prepare(uid, "gpu-0", pods=["running"]) == ""
+    serial.stop()
+    serial.checkpoint(uid).write_text("damaged")
+    serial.cdi_file(uid).unlink()
+    hang_in_prepare(serial, 2, uid, **REBOOTED)
+
+    serial.start(**REBOOTED)
+
+    wait_until_given_up(serial)
+    assert serial.prepare("next", "gpu-1") == ""
+    assert "is in use" in serial.prepare("unlucky", "gpu-0")
+
+
+@pytest.mark.parametrize(
+    ("hangs", "boot"),
+    [pytest.param(1, "second", id="one hang"), pytest.param(2, "third", id="another boot")],
+)
+def test_a_prepare_is_repeated_unless_it_has_hung_twice_in_this_boot(serial, hangs, boot):
+    hang_in_prepare(serial, hangs, **REBOOTED)
+
+    serial.start(boot=boot)
+
+    serial.wait_for_call("prepare dead")
+
+
+def test_a_concurrent_prepare_is_never_given_up(driver):
+    assert driver.prepare("dead", "gpu-0", pods=["running"]) == ""
+    hang_in_prepare(driver, 2, **EDITS_CHANGED)
+
+    driver.start(**EDITS_CHANGED)
+
+    driver.wait_for_call("prepare dead")
+
+
+def test_the_kubelet_still_reaches_the_prepare_and_its_return_ends_the_count(serial):
+    hang_in_prepare(serial, 2, **EDITS_CHANGED)
+    serial.start(**EDITS_CHANGED)
+    wait_until_given_up(serial)
+
+    assert serial.prepare("dead") == ""
+
+    assert serial.vendor.calls == ["prepare dead"]
+    serial.edits_changed.set()
+    serial.wait_for_call("prepare dead", times=2)
+
+
+def test_hangs_of_a_prepare_allow_no_wipe_under_a_running_pod(serial):
+    hang_in_prepare(serial, 2, **EDITS_CHANGED)
+    serial.start()
+
+    state(serial).request_unprepare("dead")
+
+    assert "still reserved" in state(serial).wait_for_unprepare("dead", time.monotonic() + 60)
+    assert serial.vendor.calls == []
+    assert tainted(serial) == []
+    # A release that counts only unprepares takes each line with the bare boot ID for one.
+    assert "first" not in serial.checkpoint("dead").with_suffix(".hung").read_text().splitlines()
+
+
+def test_an_unprepare_has_its_own_two_attempts_after_a_prepare_is_given_up(serial):
+    hang_in_prepare(serial, 2, **EDITS_CHANGED)
+    hang(serial)
+    serial.crash()
+    serial.start()
+
+    assert serial.unprepare("dead") == ""
+
+
+def test_a_prepare_that_is_given_up_hides_no_fault(serial):
+    hang_in_prepare(serial, 2, **REBOOTED)
+
+    serial.start(**REBOOTED, recovers=False)
+
+    assert awaiting(serial) == set()
 
 
 # -- after a reboot --------------------------------------------------------------------------------
