@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 
 _Command = Callable[..., Any]
 
-#: Seconds to wait for the driver's unprepare.
-_UNPREPARE_TIMEOUT: Final = 60.0
+#: Seconds to wait for the driver's unprepare, or for its next health check.
+_ANSWER_TIMEOUT: Final = 60.0
 
 
 @click.group(cls=help_pages.Group)
@@ -36,8 +36,8 @@ def state() -> None:
 
     A driver built with dragoman keeps a checkpoint file for each claim that it has prepared. These
     commands read the driver's plugin directory on a node, or a copy of it. Except for
-    --unprepare, they need neither a running driver nor an API server. The driver also repairs its
-    own files when it starts.
+    --unprepare and --clear-taint, they need neither a running driver nor an API server. The driver
+    also repairs its own files when it starts.
 
     Examples:
       # List the claims that the driver for host devices has prepared
@@ -136,6 +136,14 @@ def verify(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> int:
     "Nothing is wiped, so the next pod can get the last one's data. The flag can be repeated.",
 )
 @click.option(
+    "--clear-taint",
+    "cleared",
+    multiple=True,
+    metavar="POOL/DEVICE",
+    help="Have the driver remove its taint 'unhealthy' from this device, unless it still reports "
+    "a fault. First make sure that the device works. The flag can be repeated.",
+)
+@click.option(
     "--yes",
     is_flag=True,
     help="Apply the changes. Without this flag, the command only prints them.",
@@ -147,14 +155,16 @@ def repair(
     driver_name: str | None,
     unprepared: Sequence[str],
     forgotten: Sequence[str],
+    cleared: Sequence[str],
     yes: bool,
 ) -> int:
-    """Restore missing CDI files, rename damaged checkpoints, and release claims.
+    """Restore missing CDI files, rename damaged checkpoints, release claims, and clear taints.
 
     DIRECTORY is the driver's plugin directory on a node, or a copy of it. The command changes
     nothing without --yes. You do not need to stop the driver.
 
-    Exit status: 1 if a claim of --unprepare still has its devices.
+    Exit status: 1 if a claim of --unprepare still has its devices, or a device of
+    --clear-taint its taint.
 
     Examples:
       # Show what would be repaired
@@ -163,11 +173,13 @@ def repair(
       # Apply the repairs
       dra state repair /var/lib/kubelet/plugins/gpu.example.com --yes
     """
+    from dra_cli.inputs import health_taints
     from dra_driver.claims.inspection import REPAIRS
 
     inspection = _open(folder, cdi_dir, driver_name)
     claims = {claim.uid: claim for claim in inspection.claims()}
     _check_uids(folder, claims, unprepared, forgotten)
+    health_taints.check_tainted(folder, cleared)
     actions = {uid: REPAIRS[claim.state] for uid, claim in claims.items() if claim.state in REPAIRS}
     actions |= {ClaimUID(uid): "have the driver unprepare it" for uid in unprepared}
     actions |= {ClaimUID(uid): "delete all files; nothing is wiped" for uid in forgotten}
@@ -182,9 +194,12 @@ def repair(
         elif warning := inspection.forget(uid):
             terminal.notice(f"warning: {warning}")
     requested = [claim for uid, claim in claims.items() if uid in unprepared]
-    if yes and requested and not _wait_until_released(inspection, folder, requested):
+    is_done = _clear_taints(folder, cleared, yes=yes)
+    if yes and requested:
+        is_done &= _wait_until_released(inspection, folder, requested)
+    if not is_done:
         return 1
-    if actions:
+    if actions or cleared:
         terminal.line("done" if yes else "nothing was changed; add --yes to apply these repairs")
     else:
         terminal.line("nothing to repair")
@@ -207,9 +222,9 @@ def _wait_until_released(
 ) -> bool:
     """Waits for the driver, and says which claims keep their devices. Returns whether none does."""
     if node_folders.driver_runs(folder):
-        deadline = time.monotonic() + _UNPREPARE_TIMEOUT
+        deadline = time.monotonic() + _ANSWER_TIMEOUT
         pending = (
-            f"the driver has not finished within {_UNPREPARE_TIMEOUT:g} s, and goes on; see its "
+            f"the driver has not finished within {_ANSWER_TIMEOUT:g} s, and goes on; see its "
             f"log, and dra state inspect {folder}"
         )
     else:
@@ -222,6 +237,30 @@ def _wait_until_released(
             terminal.notice(f"{_title(claim)} keeps its devices: {answer or pending}")
             are_released = False
     return are_released
+
+
+def _clear_taints(folder: Path, devices: Collection[str], *, yes: bool) -> bool:
+    """Asks the driver, and says which devices keep their taints. Returns whether none does."""
+    from dra_cli.inputs import health_taints
+
+    for device in dict.fromkeys(devices):
+        terminal.line(f"device {device}: have the driver clear its taint")
+    if not (yes and devices):
+        return True
+    health_taints.request_clearing(folder, devices)
+    if not node_folders.driver_runs(folder):
+        reason = "the driver is not running; it handles the request when it starts"
+    elif health_taints.wait_for_answer(folder, time.monotonic() + _ANSWER_TIMEOUT):
+        reason = "the driver still reports it as unhealthy; see the Node's Event DeviceUnhealthy"
+    else:
+        reason = (
+            f"the driver has not finished a health check within {_ANSWER_TIMEOUT:g} s; it "
+            "handles the request after the next one"
+        )
+    kept = health_taints.tainted(folder).intersection(devices)
+    for device in sorted(kept):
+        terminal.notice(f"device {device} keeps its taint: {reason}")
+    return not kept
 
 
 def _open(folder: Path, cdi_dir: Path, driver_name: str | None) -> Inspection:

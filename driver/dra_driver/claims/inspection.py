@@ -50,9 +50,7 @@ _POLL_INTERVAL: Final = 0.1
 
 _NO_CDI_FILE: Final = "its CDI file is missing or damaged; run dra state repair to restore it"
 _NO_CHECKPOINT: Final = "its checkpoint is lost; the driver reads the claim from the API server"
-_REBOOTED: Final = (
-    "the claim was prepared before a reboot; the driver will prepare it again"
-)
+_REBOOTED: Final = "the claim was prepared before a reboot; the driver will prepare it again"
 _UNFINISHED: Final = (
     "prepare or unprepare did not finish; the kubelet or the driver will unprepare the claim"
 )

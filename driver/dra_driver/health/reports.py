@@ -14,10 +14,7 @@ from dra_driver.health.faults import Key
 from dra_driver.health.invalid_reports import corrected
 from dra_driver.publishing.rules import renamed_devices
 
-#: A device that ``health()`` omits, if it names no healthy one, as when it lists only faults.
 NOT_REPORTED: Final = Health(UNKNOWN, "the driver does not report the health of this device")
-#: A device that ``health()`` omits beside healthy ones. The driver has no news of it.
-_DROPPED_OUT: Final = Health(UNKNOWN, "the driver does not report the health of this device now")
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +25,7 @@ class Report:
     strays: dict[object, Health]
     #: What was wrong with the item of a device, and has been corrected in ``states``.
     mistakes: dict[Key, str]
+    names_healthy_devices: bool
 
 
 def resolve(answer: object, devices: Iterable[Key], pools: Sequence[object]) -> Report:
@@ -65,5 +63,5 @@ def resolve(answer: object, devices: Iterable[Key], pools: Sequence[object]) -> 
         for name, origin in renamed_devices.origins(pool, unreported).items():
             states[pool.name, name] = find(pool.name, origin.device.name)
     names_healthy_devices = any(health.state == HEALTHY for health, _ in reports.values())
-    omission = _DROPPED_OUT if names_healthy_devices else NOT_REPORTED
-    return Report({key: health or omission for key, health in states.items()}, strays, mistakes)
+    resolved = {key: health or NOT_REPORTED for key, health in states.items()}
+    return Report(resolved, strays, mistakes, names_healthy_devices)

@@ -1,6 +1,7 @@
 """When the taint of an unhealthy device comes and goes."""
 
 import itertools
+import json
 from unittest.mock import Mock
 
 import pytest
@@ -140,3 +141,31 @@ def test_only_a_default_taint_ends_when_the_device_is_omitted(
     faults.update({GPU}, {GPU: UNKNOWN}, 120.0, omitted={GPU})
 
     assert (GPU in faults.tainted()) is stays
+
+
+def test_a_taint_that_outlasts_an_omission_is_stored_so_that_a_rollback_keeps_it(faults, tmp_path):
+    faults.names_healthy_devices = True
+
+    history(faults, [Health("Unhealthy")])
+
+    stored = json.loads((tmp_path / "health.json").read_text())
+    assert stored["version"] == 1
+    assert "default" not in stored["faults"][0]
+
+
+def test_without_a_taint_a_restart_lets_a_driver_change_to_reporting_only_faults(faults, tmp_path):
+    faults.names_healthy_devices = True
+    history(faults, [BAD, GOOD, GOOD, GOOD])
+
+    assert not Faults(tmp_path / "health.json", 20.0).names_healthy_devices
+
+
+def test_a_taint_that_only_the_former_instance_has_cleared_is_stored_again(faults, tmp_path):
+    history(faults, [BAD])
+    successor = Faults(tmp_path / "health.json", 20.0)
+    (tmp_path / "health.clear").write_text("node/gpu-0")
+    assert history(faults, [UNKNOWN]) == [False]
+
+    assert history(successor, [UNKNOWN]) == [True]
+
+    assert GPU in Faults(tmp_path / "health.json", 20.0).tainted()

@@ -243,6 +243,57 @@ def test_a_device_that_drops_out_beside_healthy_ones_keeps_its_taint(other, stay
         assert bool(first_pool(health).devices[0].taints) is stays
 
 
+HEALTHY, BROKEN = api.Health("Healthy"), api.Health("Unhealthy")
+RESTART = None
+DROPOUTS = {
+    "the only card": [{"gpu-0": HEALTHY}, {"gpu-0": BROKEN}, {}],
+    "all cards together": [{"gpu-0": BROKEN, "gpu-1": HEALTHY}, {}],
+    "another card breaks too": [{"gpu-0": BROKEN, "gpu-1": HEALTHY}, {"gpu-1": BROKEN}],
+    "a healthy card is named later": [{"gpu-0": BROKEN}, {"gpu-1": HEALTHY}, RESTART, {}],
+    "a restart": [{"gpu-0": HEALTHY}, {"gpu-0": BROKEN}, RESTART, {}],
+    "the fault is repeated after a restart": [
+        {"gpu-0": HEALTHY},
+        {"gpu-0": BROKEN},
+        RESTART,
+        {"gpu-0": BROKEN},
+        RESTART,
+        {},
+    ],
+    "a second card breaks after a restart": [
+        {"gpu-0": HEALTHY, "gpu-1": BROKEN},
+        RESTART,
+        {"gpu-0": BROKEN},
+        {},
+    ],
+}
+
+
+@pytest.mark.parametrize("case", DROPOUTS)
+def test_a_broken_device_that_drops_out_stays_tainted_until_it_is_healthy(
+    case, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(monitor, "_MIN_INTERVAL", 0.001)
+    pools = [api.Pool("node", [api.Device("gpu-0"), api.Device("gpu-1")])]
+    driver = Mock(pools=lambda: pools)
+    with contextlib.ExitStack() as process:
+        health = None
+        for answer in DROPOUTS[case]:
+            if answer is RESTART:
+                process.close()
+                health = None
+                continue
+            if health is None:
+                driver.health = Mock(return_value=answer)
+                health = process.enter_context(running(driver, tmp_path, recovery=0))
+                health.pools()
+            check_again(health, driver, answer)
+        assert first_pool(health).devices[0].taints
+
+        check_again(health, driver, {"gpu-0": HEALTHY})
+
+        assert not first_pool(health).devices[0].taints
+
+
 def harmless_taints(count):
     return [api.DeviceTaint(f"example.com/note-{number}", "None") for number in range(count)]
 
