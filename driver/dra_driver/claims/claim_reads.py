@@ -12,7 +12,6 @@ from typing import Final
 
 import structlog
 
-from dra_core.claims import checkpoints, consumers
 from dra_core.claims.checkpoints import Checkpoint
 from dra_core.errors import (
     ApiError,
@@ -23,7 +22,7 @@ from dra_core.errors import (
     InvalidObject,
 )
 from dra_core.model.claims import Claim, ClaimReference
-from dra_core.names import ClaimUID, DriverName, NodeName
+from dra_core.names import ClaimUID
 from dra_core.wire import weights
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.large_claims import NEW_WEIGHT_MAX, LargeClaims
@@ -52,16 +51,11 @@ class ClaimReads:
 
     def __init__(
         self,
-        name: DriverName,
-        node: NodeName,
         claims: ClaimClient,
-        *,
         prepared: PreparedClaims,
         large_claims: LargeClaims,
         operations: ClaimOperations,
     ) -> None:
-        self._driver_name = name
-        self._node = node
         self._claim_client = claims
         self._prepared = prepared
         self._large_claims = large_claims
@@ -87,11 +81,7 @@ class ClaimReads:
             if retries:  # a pod waits; the periodic checks would fill the log during an outage
                 _log.warning("failed to read claim", holder=str(reference), error=str(error))
             return End.UNKNOWN
-        if checkpoint is None:
-            is_allocated = self.may_be_prepared(claim)
-        else:
-            is_allocated = checkpoints.has_allocation(checkpoint, claim, self._driver_name)
-        return End.NOT_ENDED if is_allocated else End.ENDED
+        return End.NOT_ENDED if self._prepared.has_allocation(claim, checkpoint) else End.ENDED
 
     def poll(self, claims: Collection[ClaimUID]) -> Iterator[tuple[ClaimReference, End]]:
         """Asks for the end of each claim that is completely prepared, until one is unknown.
@@ -105,14 +95,6 @@ class ClaimReads:
             if end is End.UNKNOWN:
                 return
             yield checkpoint.claim.reference, end
-
-    def may_be_prepared(self, claim: Claim) -> bool:
-        """Returns whether a claim without a checkpoint may be prepared with this allocation."""
-        return (
-            bool(claim.results_of(self._driver_name))
-            and consumers.is_on_node(claim, self._node) is not False
-            and not self._prepared.has_other_devices(claim)
-        )
 
     def once(self, reference: ClaimReference, *, is_brief: bool = False) -> Claim:
         if not reference.name:  # a list of all claims has not found its UID

@@ -20,7 +20,6 @@ from dra_driver.claims.claim_reads import ClaimReads, End
 from dra_driver.claims.claim_recovery import Recoverer
 from dra_driver.claims.prepared_claims import PreparedClaims
 from dra_driver.claims.recovery_loop import INTERVAL
-from dra_driver.claims.unpreparer import Unpreparer
 from dra_driver.process.metrics import Metrics
 
 _log = structlog.get_logger(__name__)
@@ -48,15 +47,13 @@ class Orphans:
     def __init__(
         self,
         recoverer: Recoverer,
-        unpreparer: Unpreparer,
         reads: ClaimReads,
-        *,
         prepared: PreparedClaims,
         policy: OrphanPolicy,
         metrics: Metrics,
     ) -> None:
         self._recoverer = recoverer
-        self._unpreparer = unpreparer
+        self._unpreparer = recoverer.unpreparer
         self._reads = reads
         self._prepared = prepared
         self._policy = policy

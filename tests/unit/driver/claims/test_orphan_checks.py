@@ -30,7 +30,7 @@ def rounds(count, *, orphan="", blocking=()):
     prepared.report_orphan = lambda claim, **_: reported.append(claim.uid)
     reads = SimpleNamespace(end_of=end_of, poll=list)
     policy = OrphanPolicy(0.001, unprepare=False)
-    orphans = Orphans(Mock(), Mock(), reads, prepared=prepared, policy=policy, metrics=Metrics())
+    orphans = Orphans(Mock(), reads, prepared, policy, Metrics())
     orphans.run()
     return read, reported
 
