@@ -1,6 +1,7 @@
 """A board with a tenant's data on a real node, whose wipe fails or driver is upgraded."""
 
 import contextlib
+import re
 import shlex
 
 import pytest
@@ -110,20 +111,20 @@ def test_the_next_pod_never_sees_the_data_of_a_failed_wipe(
         cluster_node.kubectl("-n", pods.name, "delete", "pods", "--all", "--timeout=60s")
 
 
-def test_the_runbook_frees_a_node_whose_wipe_always_hangs(cluster_node, pods, run_driver, tmp_path):
-    def node_events():
-        script = pages.scripts("operate/runbooks.md", "DeviceDriverCallHung")[0]
-        return pages.shell(cluster_node, script.splitlines()[1], NODE=cluster_node.node.name)
+def node_events(cluster):
+    script = pages.scripts("operate/runbooks.md", "DeviceDriverCallHung")[0]
+    return pages.shell(cluster, script.splitlines()[1], NODE=cluster.node.name).splitlines()
 
+
+def wait_for_hang(cluster, uid, count):
     def hangs():
         # The Node also has the Events of earlier tests.
-        return [
-            line for line in node_events().splitlines() if "ClaimCallHung" in line and uid in line
-        ]
+        return [line for line in node_events(cluster) if "ClaimCallHung" in line and uid in line]
 
-    def wait_for_hang(count):
-        wait_for("the Event", lambda: len(hangs()) == count, pages.TIMEOUT)
+    wait_for("the Event", lambda: len(hangs()) == count, pages.TIMEOUT)
 
+
+def test_the_runbook_frees_a_node_whose_wipe_always_hangs(cluster_node, pods, run_driver, tmp_path):
     with run_driver("first", "--claim-timeout=5"):
         create(pods, "dead", "board-0")
         pods.running("dead", timeout=90.0)
@@ -131,24 +132,65 @@ def test_the_runbook_frees_a_node_whose_wipe_always_hangs(cluster_node, pods, ru
         uid = pods.get("resourceclaims")["items"][0]["metadata"]["uid"]
         (tmp_path / "board-0.hangs").touch()
         cluster_node.kubectl("-n", pods.name, "delete", "pod", "dead", "--wait=false")
-        wait_for_hang(1)
+        wait_for_hang(cluster_node, uid, 1)
         create(pods, "waiting", "board-1")
         reason = f"behind the driver's unprepare of the claim with UID {uid}"
         wait_for("the reason", lambda: reason in str(pods.get("events")), pages.TIMEOUT)
     with run_driver("second", "--claim-timeout=5"):
-        wait_for_hang(2)
+        wait_for_hang(cluster_node, uid, 2)
 
     with run_driver("third", "--claim-timeout=5"):
         pods.running("waiting", timeout=pages.TIMEOUT)
         assert UNPREPARE_FAILED_KEY in str(slices_of(cluster_node, NAME))
         assert "deletionTimestamp" in pods.get("pod", "dead")["metadata"]
         (tmp_path / "board-0.hangs").unlink()
-        command = next(line for line in node_events().splitlines() if f"--unprepare {uid}" in line)
+        command = next(line for line in node_events(cluster_node) if f"--unprepare {uid}" in line)
 
         assert dra(*shlex.split(command.partition("pod: dra ")[2])).status == 0
 
         assert not (tmp_path / "board-0/data").exists()
         wait_for("no taint", lambda: UNPREPARE_FAILED_KEY not in str(slices_of(cluster_node, NAME)))
+        cluster_node.kubectl("-n", pods.name, "delete", "pods", "--all", "--timeout=150s")
+
+
+def test_the_runbook_frees_a_node_whose_prepare_always_hangs_after_a_reboot(
+    cluster_node, pods, run_driver, tmp_path
+):
+    def neighbour_has_restarted():
+        status = pods.get("pod", "neighbour")["status"]["containerStatuses"][0]
+        return status["restartCount"] == 1 and status["ready"]
+
+    runbook = pages.section("operate/runbooks.md", "DeviceDriverCallHung")
+    deletion = re.search(r"`prepare` hangs again.*`(kubectl delete .*?)`", runbook)[1]
+    boot_file = tmp_path / "boot_id"
+    boot_file.write_text("first")
+    flags = "--claim-timeout=5", f"--boot-id-file={boot_file}"
+    with run_driver("before the reboot", *flags):
+        create(pods, "dead", "board-0")
+        pods.running("dead", timeout=90.0)
+        uid = pods.get("resourceclaims")["items"][0]["metadata"]["uid"]
+        create(pods, "neighbour", "board-1")
+        pods.running("neighbour", timeout=90.0)
+        for name in ("dead", "neighbour"):
+            pods.sh(name, "a", "echo secret >/memory/data")
+    (tmp_path / "board-0.dead").touch()
+    boot_file.write_text("second")
+    cluster_node.require_node().reboot()
+
+    with run_driver("first", *flags):
+        wait_for_hang(cluster_node, uid, 1)
+    with run_driver("second", *flags):
+        wait_for_hang(cluster_node, uid, 2)
+        pages.shell(cluster_node, deletion, NAMESPACE=pods.name, POD="dead")
+
+    with run_driver("third", *flags):
+        wait_for("the pod has ended", lambda: len(pods.get("pods")["items"]) == 1, pages.TIMEOUT)
+        assert not (tmp_path / "board-0/data").exists()
+        wait_for("the neighbour runs again", neighbour_has_restarted, pages.TIMEOUT)
+        assert pods.sh("neighbour", "a", "cat /memory/data").strip() == "secret"
+        pods.delete("pod", "neighbour")
+        create(pods, "new", "board-1")
+        pods.running("new", timeout=pages.TIMEOUT)
         cluster_node.kubectl("-n", pods.name, "delete", "pods", "--all", "--timeout=150s")
 
 

@@ -12,7 +12,8 @@ BOARDS = ("board-0", "board-1")
 class Boards:
     """The wipe fails while the option's folder has a file ``broken``.
 
-    It hangs while there is a file such as ``board-0.hangs``.
+    It hangs while there is a file such as ``board-0.hangs``, and so does ``prepare`` with
+    ``board-0.dead``.
     """
 
     DRIVER_NAME, SUMMARY = NAME, "boards with memory"
@@ -33,6 +34,8 @@ class Boards:
         return [self._edits(result.device) for result in results]
 
     def _edits(self, board):
+        while (self._folder / f"{board}.dead").exists():
+            time.sleep(0.05)
         memory = self._folder / board
         memory.mkdir(exist_ok=True)
         memory.chmod(0o777)
