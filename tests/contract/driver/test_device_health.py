@@ -7,7 +7,9 @@ import signal
 import pytest
 
 from dra_sandbox.sandbox import Sandbox
+from dra_testing.e2e import advice
 from dra_testing.objects import builders, pods
+from dra_testing.programs.command_line import dra
 from testcluster.api import Api
 from testcluster.polling import wait_for
 
@@ -36,6 +38,10 @@ class Moody(GpuProfile):
             time.sleep(0.05)
         if mood.read_text() == "raise":
             raise RuntimeError("token-5f2c")
+        if mood.read_text() == "silent":
+            return {}
+        if mood.read_text() == "broken":
+            return {name: api.Health("Unhealthy", value="simulated") for name in ("gpu-0", "gpu-1")}
         if mood.read_text() == "text":
             return {"gpu-0": "fine"}
         if mood.read_text().startswith("fault "):
@@ -129,6 +135,27 @@ def test_a_fault_shows_in_the_pod_and_its_taint_outlasts_a_restart(node):
     node.driver.wait()
     node.start(recovery=0.3)
     wait_for("the taint is lifted", lambda: node.taints() == {"gpu-0": [], "gpu-1": []})
+
+
+@pytest.mark.slow
+def test_cards_that_drop_out_stay_tainted_until_the_command_of_the_manual_clears_one(node):
+    node.start(recovery=0.1)
+    node.wait_for_health("Healthy")
+    node.mood.write_text("broken")
+    wait_for("the taints", lambda: node.taints() == {"gpu-0": [TAINT], "gpu-1": [TAINT]})
+    node.driver.kill()
+    node.driver.wait()
+    node.mood.write_text("silent")
+    node.start(recovery=0.1)
+    node.wait_for_health("Unknown", "does not report")
+    command = advice.scripts("build/health.md", "Clear a taint")[0].partition(" -- dra ")[2]
+    command = command.replace("/var/lib/kubelet/plugins/DRIVER", str(node.faults.parent))
+    arguments = command.replace("POOL/DEVICE", f"{NODE}/gpu-1").split()
+
+    done = dra(*arguments, f"--cdi-dir={node.sandbox.node(NODE).cdi}")
+
+    assert done.status == 0, done.err
+    wait_for("one taint is left", lambda: node.taints() == {"gpu-0": [TAINT], "gpu-1": []})
 
 
 @pytest.mark.slow
