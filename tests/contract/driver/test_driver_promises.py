@@ -6,6 +6,7 @@
 import contextlib
 import os
 import random
+from collections import defaultdict
 
 import pytest
 
@@ -131,6 +132,7 @@ def settle(faulty, what):
 
 def check_history(faulty):
     """Returns the claims that the vendor's driver has prepared, with their exclusive devices."""
+    check_edits(faulty)
     held, running = {}, set()
     for line in faulty.node.harness.calls():
         match line.split():
@@ -142,9 +144,8 @@ def check_history(faulty):
                 assert claim not in running, f"a running pod loses its devices: {line}"
             case ["unprepared", claim]:
                 held.pop(claim, None)
-            case ["started", claim, allocation, edits]:
+            case ["started", claim, *_]:
                 assert claim in held, f"a pod starts on devices that are not prepared: {line}"
-                assert edits == allocation, f"a pod gets what an ended allocation left: {line}"
                 running.add(claim)
             case ["ended", claim]:
                 running.discard(claim)
@@ -153,6 +154,22 @@ def check_history(faulty):
             case ["rebooted", _]:
                 held, running = {}, set()
     return held
+
+
+def check_edits(faulty):
+    """Only a postponed claim may keep the edits of its earlier allocations, until its unprepare."""
+    allocations, inherited = defaultdict(set), {}
+    for line in faulty.node.harness.calls():
+        match line.split():
+            case ["allocated", claim, allocation, *_]:
+                allocations[claim].add(allocation)
+            case ["postponed", claim]:
+                inherited[claim] = set(allocations[claim])
+            case ["unprepared", claim]:
+                inherited.pop(claim, None)
+            case ["started", claim, allocation, edits]:
+                allowed = {allocation, *inherited.get(claim, ())}
+                assert edits in allowed, f"a pod gets what an ended allocation left: {line}"
 
 
 def published_taints(faulty):

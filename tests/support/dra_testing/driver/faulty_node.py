@@ -226,6 +226,8 @@ class FaultyNode:
 
     def _proceed(self, workload):
         if workload.needs == "unprepare":
+            if (self.node.harness.plugin_dir / f"claims/{workload.claim.uid}.postponed").exists():
+                self.note("postponed", workload.claim.uid)
             self._deallocate(workload)
             self.workloads.remove(workload)
             if workload.is_named:
