@@ -150,6 +150,7 @@ def explain(
                 cluster.want_deadlines(events, snapshot, objects)
                 cluster.read_about(client, snapshot, [*pods, *objects], terminal.notice, events)
                 cluster.read_announced_drains(client, snapshot)
+                cluster.read_waiting_repairs(client, snapshot, objects)
                 snapshots.read_for_new_pods(client, snapshot, map(namespace_of, [*pods, *objects]))
             with terminal.progress("explaining"):
                 results = [_explain(item, snapshot) for item in objects]

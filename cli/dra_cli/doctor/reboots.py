@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from dra_cli.doctor import repair_leftovers
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
+from dra_core.cluster.unapproved_cards import UnapprovedCards
 from dra_core.errors import listed
 from dra_core.model.vendors import LOST_TAINT
 from dra_core.repair.repair_states import REBOOT_CONDITION
@@ -18,8 +19,10 @@ from dra_core.wire.pods import condition_of, has_condition
 def needed(view: View) -> Iterator[Finding]:
     """Reports nodes that have the reboot condition, or a GPU that is tainted as lost."""
     lost = defaultdict(list)
+    unapproved = UnapprovedCards(view.cluster)
     for published in view.devices():
-        if any(taint.key == LOST_TAINT for taint in published.device.taints):
+        is_lost = any(taint.key == LOST_TAINT for taint in published.device.taints)
+        if is_lost and not unapproved.of(published.id):
             lost[published.slice.node_name or published.id.pool].append(published.id.device)
     causes = {
         node: f"a GPU is lost, and the taint {LOST_TAINT} is on {listed(devices)}"

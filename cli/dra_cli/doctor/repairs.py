@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from typing import Final
 
@@ -9,6 +10,9 @@ from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
 from dra_core.cluster import repair_phases
 from dra_core.cluster.snapshot import key_of
+from dra_core.cluster.unapproved_cards import UnapprovedCards
+from dra_core.control.maintenance import Selector
+from dra_core.errors import listed
 from dra_core.repair import repair_steps, repair_waits, waiting_cards
 from dra_core.repair.repair_progress import Repair
 from dra_core.repair.repair_states import Phase, PolicyPhase
@@ -27,7 +31,11 @@ def stopped(view: View) -> Iterator[Finding]:
     unpublished = {repair.name for repair in repair_phases.unpublished(view.cluster)}
     paused = repair_phases.paused_nodes(view.cluster)
     deleted_policies = {r.name: policy for r, policy in repair_phases.without_policy(view.cluster)}
+    policies = view.cluster.objects.get("DeviceRepairPolicy", {}).values()
+    unapproved = {card.repair for policy in policies for card in waiting_cards.of_policy(policy)}
     for repair in repair_phases.out_of_service(view.cluster):
+        if repair.name in unapproved:
+            continue  # see _policies
         is_driver_stopped = repair.restart.driver_pod_uid or repair.node in paused
         subject = f"DeviceRepair {repair.name}"
         if repair.name in deleted_policies:
@@ -68,16 +76,31 @@ def _without_policy(repair: Repair, policy: str) -> Finding:
     return Finding(code, f"DeviceRepair {repair.name}", text, advice)
 
 
+def _claims_of_unapproved(view: View) -> dict[Selector, set[str]]:
+    """Returns the claims that the repair of each waiting card would drain."""
+    unapproved = UnapprovedCards(view.cluster)
+    claims = defaultdict(set)
+    for device in view.cluster.devices.allocated():
+        if card := unapproved.of(device):
+            claims[card.holds[0]].update(view.cluster.devices.claims(device))
+    return claims
+
+
 def _policies(view: View) -> Iterator[Finding]:
     """Reports policies that hold back repairs, or that name a moved card or a hanging reset."""
+    claims = _claims_of_unapproved(view)
     for (_, name), policy in view.cluster.objects.get("DeviceRepairPolicy", {}).items():
         subject = f"DeviceRepairPolicy {name}"
         status = status_of(policy)
         if code := _PHASES.get(status.get("phase", "")):
             yield Finding(code, subject, status.get("message", ""))
         for card in waiting_cards.of_policy(policy):
-            text = f"{card.device} waits for approval: {card.why}"
-            yield Finding(Code.REPAIR_UNAPPROVED, subject, text, f"approve it: {card.command}")
+            what = "approval of its reboot" if card.repair else "approval"
+            text = f"{card.device} waits for {what}: {card.why}"
+            if users := claims.get(card.holds[0]):
+                text += f"; it is in use by claim {listed(sorted(users))}"
+            advice = f"preview it with --dry-run, and approve it: {card.command}"
+            yield Finding(Code.REPAIR_UNAPPROVED, subject, text, advice)
         for kind, code in _CONDITIONS.items():
             for text in condition_of(policy, kind).get("message", "").splitlines():
                 yield Finding(code, subject, text)

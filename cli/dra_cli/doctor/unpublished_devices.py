@@ -11,6 +11,7 @@ from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
 from dra_core.cluster import device_problems, driver_pods, repair_phases
 from dra_core.cluster.rejections import pod_interfaces
+from dra_core.cluster.unapproved_cards import UnapprovedCards
 from dra_core.errors import listed
 from dra_core.model.devices import DeviceId
 from dra_core.wire.pods import node_of
@@ -25,7 +26,10 @@ def gone(view: View) -> Iterator[Finding]:
     hidden = hidden_devices(view, missing)
     in_repair = repair_phases.devices_in_repair(view.cluster)
     users: dict[tuple[tuple[str, str], Code], list[str]] = defaultdict(list)
+    unapproved = UnapprovedCards(view.cluster)
     for device in missing:
+        if device.pool_id in published_pools and unapproved.of(device):
+            continue
         for claim in view.cluster.devices.claims(device):
             is_lost = device not in hidden
             # Without its pool, the driver is probably down, and any pod needs it to terminate.

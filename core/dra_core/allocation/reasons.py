@@ -239,7 +239,8 @@ class Code(enum.StrEnum):
     POD_STARTING = "pod-starting"
     #: The pod runs with its devices.
     POD_RUNNING = "pod-running"
-    #: The kubelet reports a device of the pod as Unhealthy.
+    #: A device of the pod is Unhealthy in its status, has a fault's taint, or awaits the approval
+    #: of a repair.
     DEVICE_UNHEALTHY = "device-unhealthy"
     #: A drain evicts the pod at its deadline, unless the pod has finished by then.
     #: Fix: save the pod's work before that time, or ask an administrator to move the deadline.

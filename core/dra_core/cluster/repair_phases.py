@@ -16,6 +16,7 @@ from dra_core.repair import waiting_cards
 from dra_core.repair.device_repair import DeviceRepair
 from dra_core.repair.repair_pods import REPAIR_LABEL, ROLE_LABEL, Role
 from dra_core.repair.repair_progress import Repair, repair_name
+from dra_core.repair.repair_states import PolicyPhase
 from dra_core.wire import JSON
 from dra_core.wire.pods import has_ended, node_of, status_of
 
@@ -79,9 +80,10 @@ def devices_in_repair(cluster: ClusterSnapshot) -> set[DeviceId]:
     devices: set[DeviceId] = set()
     maintenances: set[str] = set()
     for policy in cluster.objects.get("DeviceRepairPolicy", {}).values():
-        if (policy.get("spec") or {}).get("dryRun"):
-            continue
         status = status_of(policy)
+        # A snapshot has no spec.
+        if (policy.get("spec") or {}).get("dryRun") or status.get("phase") == PolicyPhase.DRY_RUN:
+            continue
         if status.get(waiting_cards.FIELD) or status.get("waiting"):
             devices.update(card.device for card in waiting_cards.of_policy(policy))
             maintenances.update(latch["name"] for latch in status.get("latched") or ())

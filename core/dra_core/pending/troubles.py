@@ -1,13 +1,13 @@
 """Finds what is wrong with the devices of a pod that has a node.
 
-A *trouble* is an unhealthy device, a drain's deadline, a toleration that ends, or a failed
-unprepare. Looking for them is cheap enough to do for each pod of a workload.
+A *trouble* is an unhealthy or failed device, a drain's deadline, a toleration that ends, or a
+failed unprepare. Looking for them is cheap enough to do for each pod of a workload.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from dra_core import times
@@ -19,6 +19,7 @@ from dra_core.control import drain_deadlines
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.model.claims import AllocationResult
 from dra_core.model.taints import UNPREPARE_FAILED_KEY
+from dra_core.pending import failed_devices
 from dra_core.wire import JSON
 from dra_core.wire.codec import TIME
 from dra_core.wire.model_codecs import ALLOCATION
@@ -34,11 +35,12 @@ def of_pod(pod: JSON, cluster: ClusterSnapshot) -> list[Finding]:
         failures = [_quote(event) for event in claim_failures.failed_unprepares(pod, cluster)]
         if failures or is_deleting(pod):
             return failures
-    troubles = [*_deadlines(pod, cluster), *_ending_tolerations(pod, cluster)]
+    results = list(results_of(pod, cluster))
+    troubles = [*_deadlines(pod, cluster), *_ending_tolerations(results, cluster)]
     for report in health.of_pod(pod, cluster):
         text = f"the kubelet reports {report.subject} as {report.state}"
         troubles.append(Finding(Code.DEVICE_UNHEALTHY, text))
-    return troubles
+    return [*troubles, *failed_devices.of_pod(pod, results, cluster)]
 
 
 def _quote(event: JSON) -> Finding:
@@ -46,14 +48,16 @@ def _quote(event: JSON) -> Finding:
     return Finding(Code.UNPREPARE_FAILED, claim_failures.describe(event), facts)
 
 
-def _results(pod: JSON, cluster: ClusterSnapshot) -> Iterator[AllocationResult]:
+def results_of(pod: JSON, cluster: ClusterSnapshot) -> Iterator[AllocationResult]:
     for claim in terminating.claims(pod, cluster):
         allocation = status_of(claim).get("allocation") or {}
         yield from ALLOCATION.read(allocation, "status.allocation").devices.results
 
 
-def _ending_tolerations(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
-    if eviction := timed_tolerations.of_results(_results(pod, cluster), cluster.devices):
+def _ending_tolerations(
+    results: Sequence[AllocationResult], cluster: ClusterSnapshot
+) -> Iterator[Finding]:
+    if eviction := timed_tolerations.of_results(results, cluster.devices):
         yield eviction.finding("it will be evicted", is_new_pod=False)
 
 
@@ -93,7 +97,7 @@ def _as_it_is_now(name: str, deadline: str, cluster: ClusterSnapshot) -> str:
 def _drains(pod: JSON, cluster: ClusterSnapshot) -> set[str]:
     """Returns the names of the maintenances that taint a device of the pod."""
     rules = cluster.devices.rules
-    keys = (key for result in _results(pod, cluster) for key in rules.selecting(result.device_id))
+    keys = (key for result in results_of(pod, cluster) for key in rules.selecting(result.device_id))
     taints = (rules.by_key[key].spec.taint for key in keys)
     return {taint.value for taint in taints if taint.key == TAINT_KEY}
 
@@ -123,7 +127,7 @@ def of_earlier_claims(pod: JSON, error: str, cluster: ClusterSnapshot) -> list[F
 
 def _kept_device(pod: JSON, cluster: ClusterSnapshot) -> str:
     """Returns a device of the pod that has the taint of a failed unprepare, or ""."""
-    for result in _results(pod, cluster):
+    for result in results_of(pod, cluster):
         published = None if result.admin_access else cluster.devices.find(result.device_id)
         if published and any(t.key == UNPREPARE_FAILED_KEY for t in published.device.taints):
             return str(published.id)

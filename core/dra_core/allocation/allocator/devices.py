@@ -303,6 +303,9 @@ class Devices:
         for name in self.rules.selecting(published.id):
             yield self.rules.by_key[name].spec.taint, name
 
+    def has_pool(self, pool: PoolId) -> bool:
+        return pool in self._slices
+
     def pool(self, pool: PoolId) -> PublishedPool:
         """Returns the newest generation of a pool."""
         newest = self._pools.get(pool)

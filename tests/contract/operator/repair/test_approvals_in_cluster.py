@@ -27,7 +27,7 @@ from dra_testing.operator.ending_pods import ending_pods_without_grace
 from dra_testing.operator.operator_process import REPAIR_FLAGS, EvictionHarness
 from dra_testing.plugins.soak import FACTOR
 from dra_testing.programs import earlier_release
-from dra_testing.programs.command_line import dra
+from dra_testing.programs.command_line import doctor, dra
 from dra_testing.repair.card_simulation import DRIVER, XID, Card
 from testcluster import fixtures
 from testcluster.errors import ApiError
@@ -223,7 +223,9 @@ def test_a_pod_runs_until_the_command_from_doctor_approves_its_card(node):
     node.fail(RESET, BROKEN)
     wait_for("the cordons", lambda: len(node.cordons()) == 2, LONG)
     command = f"dra repair start {node.cards[0].uuid} --policy gpus"
-    assert command in " ".join(node.dra("doctor").out.split())
+    findings = doctor(node.cluster.kubeconfig, "DeviceRepairPolicy").json()["findings"]
+    assert any(item["fix"].endswith(command) for item in findings)
+    assert not [item for item in findings if "dra drain" in item["fix"]]
 
     refused = node.dra(*command.split()[1:])
     assert "to accept the loss, add --yes" in refused.err
@@ -353,6 +355,15 @@ def test_the_lists_show_what_waits_and_who_approved(node, pytestconfig):
     assert approved["requestedBy"] == answer["status"]["userInfo"]["username"]
     for name in (node.cards[1].uuid, node.cards[1].address):
         assert [item["name"] for item in repairs(name, "--node", node.name)] == ["repair-by-hand"]
+
+
+def test_explain_names_the_fault_and_the_waiting_repair(node):
+    node.create_policy()
+    node.job_on(0)
+    node.report({0: RESET})
+    text = " ".join(node.dra("explain", "pod", f"{node.name}/train").out.split())
+    assert f"its driver has set {XID}=48:NoSchedule" in text
+    assert f"an administrator runs: dra repair start {node.cards[0].uuid}" in text
 
 
 def test_the_runbook_postpones_a_fault_that_the_driver_keeps_reporting(node):
