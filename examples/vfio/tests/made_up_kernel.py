@@ -40,12 +40,19 @@ class Kernel:
     def options(self, *addresses: str) -> dict[str, str]:
         return {"sys": str(self.sys), "dev": str(self.dev), "addresses": ",".join(addresses)}
 
-    def plug(self, address: str, group: int, driver: str = "acme", **files: str) -> None:
-        """Add a function. `kind` in `files` stands for `class`."""
+    def plug(
+        self, address: str, group: int, driver: str = "acme", *, resets: str = "flr", **files: str
+    ) -> None:
+        """Add a function with its own methods of reset. `kind` in `files` stands for `class`."""
         path = self.sys / "devices/pci0000:00" / address
         path.mkdir(parents=True)
-        defaults = {"vendor": "0x1af4", "device": "0x1044", "numa_node": "0", "reset": ""}
-        defaults |= {"class": files.pop("kind", "0x120000"), "reset_method": "flr bus"}
+        defaults = {"vendor": "0x1af4", "device": "0x1044", "numa_node": "0"}
+        defaults["class"] = files.pop("kind", "0x120000")
+        methods = resets.split()
+        if self._can_reset_bus(address):  # the method stays listed when other functions follow
+            methods.append("bus")
+        if methods:
+            defaults |= {"reset": "", "reset_method": " ".join(methods)}
         for name, text in (defaults | {"driver_override": "(null)"} | files).items():
             (path / name).write_text(f"{text}\n")
         (self.devices / address).symlink_to(path)
@@ -100,7 +107,9 @@ class Kernel:
         match file.name:
             case "driver_override":
                 file.write_text(f"{value or '(null)'}\n")
-            case "reset" if file.read_text().strip() == "broken":
+            case "reset" if not file.exists():
+                raise refusal(errno.EACCES)
+            case "reset" if not self._can_reset(file.parent):
                 raise refusal(errno.ENOTTY)
             case "reset":  # the kernel does that even under a process or a host's driver
                 self.memory(file.parent.name).unlink(missing_ok=True)
@@ -116,6 +125,20 @@ class Kernel:
         if (self.sys / "kernel/iommu_groups" / group.name / "held").exists():
             raise refusal(errno.EBUSY)
         return os.open(os.devnull, os.O_RDWR)
+
+    def _can_reset(self, path: Path) -> bool:
+        if (path / "reset").read_text().strip() == "broken":
+            return False
+        if not (path / "reset_method").exists():  # before Linux 5.15
+            return True
+        methods = (path / "reset_method").read_text().split()
+        return any(not m.endswith("bus") or self._can_reset_bus(path.name) for m in methods)
+
+    def _can_reset_bus(self, address: str) -> bool:
+        """Only a function that is alone behind a bridge can have its bus reset."""
+        domain, bus, _ = address.split(":")
+        on_bus = {path.name for path in self.devices.glob(f"{domain}:{bus}:*")}
+        return bus != "00" and on_bus <= {address}
 
     def _is_held(self, address: str) -> bool:
         return (self.devices / address / "iommu_group/held").exists()
