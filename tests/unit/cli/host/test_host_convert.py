@@ -125,6 +125,49 @@ def test_a_device_is_found_in_any_wrapping(convert, wrap):
     assert (status, found["devic.es/cam"], found["squat.ai/cam"]) == (0, *[[["/dev/video0"]]] * 2)
 
 
+def named(name, *paths):
+    return {"name": name, "groups": [{"paths": [{"path": path} for path in paths]}]}
+
+
+@pytest.mark.parametrize(
+    ("arguments", "domain"),
+    [([], "devic.es"), (["--domain=smarter-devices"], "smarter-devices")],
+    ids=["no domain", "a domain"],
+)
+def test_a_name_that_no_set_can_have_stays_the_name_of_the_resource(convert, arguments, domain):
+    devices = [
+        named("net_tun", "/dev/net/tun"),
+        named("ttyUSB0", "/dev/ttyUSB0"),
+        named("cam.0", "/dev/video0"),
+        named("net-tun", "/dev/fuse"),
+    ]
+    status, _, found = convert(yaml.safe_dump({"args": arguments, "devices": devices}))
+    assert status == 0
+    assert found[f"{domain}/net_tun"] == [["/dev/net/tun"]]
+    assert found[f"{domain}/ttyUSB0"] == [["/dev/ttyUSB0"]]
+    assert found[f"{domain}/cam.0"] == [["/dev/video0"]]
+    assert found[f"{domain}/net-tun"] == [["/dev/fuse"]]
+
+
+@pytest.mark.parametrize(
+    ("device", "advice"),
+    [
+        (
+            named("snd_in", "/dev/snd/controlC0", "/dev/snd/pcmC0D0c"),
+            "resourceName: devic.es/snd_in",
+        ),
+        (named("my tun", "/dev/net/tun"), "must be an extended resource"),
+    ],
+    ids=["no set equals its group", "Kubernetes refuses the name"],
+)
+def test_a_name_that_cannot_be_kept_is_reported(convert, device, advice):
+    status, remarks, found = convert(yaml.safe_dump({"devices": [device]}))
+    assert status == 1
+    assert f"devic.es/{device['name']}: not carried over" in remarks
+    assert advice in remarks
+    assert found == {}
+
+
 SMARTER = """
     kind: ConfigMap
     data:
@@ -200,6 +243,18 @@ def test_the_permitted_host_devices_of_kubevirt(host, convert):
     assert status == 1
     assert "intel.com/qat: not carried over" in remarks
     assert "nvidia.com/GRID_T4-1Q: not carried over" in remarks
+    assert "IOMMU group" not in remarks
+
+
+def test_a_gpu_and_its_audio_as_two_resources_of_kubevirt_get_a_warning(convert):
+    status, remarks, _ = convert("""
+        pciHostDevices:
+          - {pciVendorSelector: "10DE:2230", resourceName: nvidia.com/A6000}
+          - {pciVendorSelector: "10DE:1AEF", resourceName: nvidia.com/AUDIO}
+    """)
+    assert status == 0
+    assert "nvidia.com/A6000, nvidia.com/AUDIO: functions of one IOMMU group" in remarks
+    assert "a GPU and its audio, cannot be in two sets" in remarks
 
 
 @pytest.mark.parametrize("text", ["", "kind: Pod", "a: {", "a: &a [*a]"])
