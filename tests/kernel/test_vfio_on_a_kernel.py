@@ -1,7 +1,7 @@
 """The driver of ``examples/vfio`` on Debian's kernel in QEMU: `make test-kernel`.
 
-The tests are one scenario on one machine, which boots twice. No runtime runs in the guest: a
-container is the device nodes that were made from a claim's CDI file at its start.
+The tests are one scenario on one machine, which boots three times. No runtime runs in the guest:
+a container is the device nodes that were made from a claim's CDI file at its start.
 """
 
 import subprocess
@@ -13,7 +13,7 @@ import pytest
 
 from dra_testing.api import embedded_api
 from dra_testing.driver.kubelet import Claim
-from dra_testing.guest import vfio_example
+from dra_testing.guest import inner_qemu, vfio_example
 from dra_testing.guest.image import Image
 from dra_testing.guest.qemu import Guest
 from dra_testing.objects import builders
@@ -26,8 +26,23 @@ CLAIMS = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
 #: The address of each device. The pair is two functions behind a bridge, and cannot be unplugged.
 CARDS = {"nic": "0000:01:00.0", "rng": "0000:02:00.0", "pair": "0000:04:01.0"}
 SECOND_OF_PAIR = "0000:04:01.1"
-HOST_DRIVERS = {"nic": "e1000e", "rng": "virtio-pci", "pair": "e1000e"}
-IDS = {"nic": "8086:10d3", "rng": "1af4:1044", "pair": "8086:10d3"}
+#: In the last boot, two cards of two functions each have the slots of the first two.
+GPUS = {
+    "gpu": "0000:01:00.0",
+    "gpu-audio": "0000:01:00.1",
+    "display": "0000:02:00.0",
+    "display-rng": "0000:02:00.1",
+}
+ADDRESSES = CARDS | GPUS
+HOST_BRIDGE = "0000:00:00.0"
+HOST_DRIVERS = {
+    "nic": "e1000e",
+    "rng": "virtio-pci",
+    "pair": "e1000e",
+    "gpu": "virtio-pci",
+    "gpu-audio": "snd_hda_intel",
+}
+IDS = {"nic": "8086:10d3", "rng": "1af4:1044", "pair": "8086:10d3", "gpu": "1af4:1050"}
 WITHHELD = {
     "0000:00:04.0": "0000:00:04.0 is a storage controller",
     "0000:00:03.0": "0000:00:03.0 cannot be reset",
@@ -42,7 +57,7 @@ def until(what, condition):
 
 
 def device(card):
-    return "pci-" + CARDS[card].replace(":", "-").replace(".", "-")
+    return "pci-" + ADDRESSES[card].replace(":", "-").replace(".", "-")
 
 
 class Node:
@@ -67,8 +82,8 @@ class Node:
         self.shell("modprobe vfio_iommu_type1 allow_unsafe_interrupts=1")
         self.shell("modprobe vfio-pci")
 
-    def start_driver(self):
-        addresses = ",".join([*CARDS.values(), SECOND_OF_PAIR, *WITHHELD])
+    def start_driver(self, *named):
+        addresses = ",".join(named or [*CARDS.values(), SECOND_OF_PAIR, *WITHHELD])
         self.call(
             "start_module",
             vfio_example.__name__,
@@ -90,8 +105,9 @@ class Node:
         return Path(link).name
 
     def is_with_host(self, card):
-        assert self.kernel_driver(CARDS[card]) == HOST_DRIVERS[card]
-        assert self.shell(f"cat /sys/bus/pci/devices/{CARDS[card]}/driver_override") == "(null)"
+        address = ADDRESSES[card]
+        assert self.kernel_driver(address) == HOST_DRIVERS[card]
+        assert self.shell(f"cat /sys/bus/pci/devices/{address}/driver_override") == "(null)"
         return True
 
     def devices(self):
@@ -137,6 +153,10 @@ class Node:
     def ids(self, card, group):
         return self.call("read_pci_ids", card, group, CARDS[card])
 
+    def run_machine(self, card, owner=inner_qemu.USER, lockable_mib=64):
+        """Returns the IDs of the card as a virtual machine sees it, or else QEMU's error."""
+        return self.call("run_machine", self.claims[card], DRIVER, owner, lockable_mib)
+
     def end(self, card):
         assert self.kubelet("unprepare", card) == ""
         self.api.ok("DELETE", f"{CLAIMS}/{card}")
@@ -168,6 +188,14 @@ def node(running):
     print(running.log())  # noqa: T201 - pytest shows it after a failure
 
 
+@pytest.fixture(scope="module")
+def with_gpus(running):
+    """Boots the machine again, so the tests that use this come last."""
+    running.guest.switch_off()
+    running.boot(*GPUS)
+    running.start_driver(*GPUS.values(), HOST_BRIDGE)
+
+
 def test_it_offers_the_named_cards_that_the_host_can_spare(node):
     assert set(node.devices()) == set(map(device, CARDS))
     attributes = node.devices()[device("rng")]["attributes"]
@@ -185,6 +213,22 @@ def test_a_container_reads_the_card_and_the_host_gets_it_back(node, card):
     node.end(card)
     assert node.is_with_host(card)
     assert node.kernel_driver(SECOND_OF_PAIR) == "e1000e"
+
+
+@pytest.mark.parametrize("card", CARDS)
+def test_a_virtual_machine_shows_the_card_and_the_host_gets_it_back(node, card):
+    node.run(card)
+    assert node.run_machine(card) == IDS[card]
+    node.end(card)
+    assert node.is_with_host(card)
+
+
+def test_a_virtual_machine_must_own_the_files_and_lock_its_memory(node):
+    node.run("nic")
+    assert "Permission denied" in node.run_machine("nic", owner=0)
+    assert "Cannot allocate memory" in node.run_machine("nic", lockable_mib=8)
+    assert node.run_machine("nic") == IDS["nic"]
+    node.end("nic")
 
 
 def test_a_card_whose_interface_came_up_after_the_scan_stays_with_the_host(node):
@@ -321,3 +365,42 @@ def test_after_a_reboot_a_claim_gets_its_card_under_the_new_number(node):
     node.end("nic")
     node.end("rng")
     assert node.is_with_host("rng")
+
+
+@pytest.mark.usefixtures("with_gpus")
+def test_the_kernel_offers_a_bus_reset_only_to_a_first_function_and_refuses_it(node):
+    """The example's made-up kernel does the same."""
+    folders = {name: f"/sys/bus/pci/devices/{address}" for name, address in GPUS.items()}
+    methods = {
+        name: node.shell(f"cat {folder}/reset_method 2>/dev/null || echo no file")
+        for name, folder in folders.items()
+    }
+    assert methods == {
+        "gpu": "flr pm bus",
+        "gpu-audio": "no file",
+        "display": "bus",
+        "display-rng": "flr pm",
+    }
+    assert "reset" not in node.shell(f"ls {folders['gpu-audio']}").split()
+    with pytest.raises(AssertionError, match="Inappropriate ioctl for device"):
+        node.shell(f"/bin/echo 1 > {folders['display']}/reset")
+
+
+@pytest.mark.usefixtures("with_gpus")
+def test_a_gpu_that_has_only_a_bus_reset_is_withheld(node):
+    node.reports(f"{GPUS['display']} has only a bus reset")
+    node.reports(f"{HOST_BRIDGE} is a bridge")
+    assert set(node.devices()) == {device("gpu")}
+
+
+@pytest.mark.usefixtures("with_gpus")
+def test_a_virtual_machine_gets_a_gpu_whose_audio_has_no_reset(node):
+    node.run("gpu")
+    assert node.kernel_driver(GPUS["gpu-audio"]) == "vfio-pci"
+    assert node.run_machine("gpu") == IDS["gpu"]
+
+    node.end("gpu")
+
+    assert node.shell(f"cat {vfio_example.RESETS}").split() == [GPUS["gpu"]] * 2
+    assert node.is_with_host("gpu")
+    assert node.is_with_host("gpu-audio")

@@ -21,8 +21,9 @@ import traceback
 import tty
 from pathlib import Path
 
+from dra_testing.driver import kubevirt
 from dra_testing.driver.kubelet import Claim, Kubelet
-from dra_testing.guest import capture, gadgets
+from dra_testing.guest import capture, gadgets, inner_qemu
 
 DRIVER = "host.dragoman.internal"
 ROOT, CDI, LOG = Path("/run/disk/kubelet"), Path("/run/cdi"), Path("/run/driver.log")
@@ -84,7 +85,7 @@ def kubelet(method, fields, driver=DRIVER):
 def start_container(uid, name, driver=DRIVER):
     """Makes nodes as a runtime does. Returns their paths, or None if it would fail."""
     try:
-        devices = json.loads((CDI / f"k8s.{driver}-claim_{uid}.json").read_text())["devices"]
+        devices = _cdi_devices(uid, driver)
         nodes = [node for device in devices for node in device["containerEdits"]["deviceNodes"]]
         found = {node["path"]: _mode_and_number(node) for node in nodes}
     except FileNotFoundError:
@@ -95,6 +96,20 @@ def start_container(uid, name, driver=DRIVER):
         inside.unlink(missing_ok=True)
         os.mknod(inside, mode, number)
     return list(found)
+
+
+def run_machine(fields, driver, owner, lockable_mib):
+    """Runs QEMU with the files and the address of a claim's request ``r``, as KubeVirt does."""
+    claim = Claim(*fields)
+    (device,) = _cdi_devices(claim.uid, driver)
+    mounts = kubevirt.mounts_of(device["containerEdits"])
+    address = kubevirt.pci_address(mounts, f"resourceclaims/{claim.name}", "r")
+    assert start_container(claim.uid, claim.uid, driver)
+    return inner_qemu.run(_inside(claim.uid, "/dev/vfio"), address, owner, lockable_mib)
+
+
+def _cdi_devices(uid, driver):
+    return json.loads((CDI / f"k8s.{driver}-claim_{uid}.json").read_text())["devices"]
 
 
 def _mode_and_number(node):

@@ -76,6 +76,17 @@ DEVICES = {
     # These two can be reset and are no storage. They take the slots of the two above.
     "nic": {"driver": "e1000e", "bus": "slot1", "romfile": ""},
     "rng": {"driver": "virtio-rng-pci", "bus": "slot2"},
+    # Two cards of two functions each, for the same slots. They must be there at boot.
+    "gpu": {"driver": "virtio-gpu-pci", "bus": "slot1", "addr": "0.0", "multifunction": True},
+    "gpu-audio": {"driver": "intel-hda", "bus": "slot1", "addr": "0.1"},
+    "display": {
+        "driver": "bochs-display",
+        "bus": "slot2",
+        "addr": "0.0",
+        "multifunction": True,
+        "romfile": "",
+    },
+    "display-rng": {"driver": "virtio-rng-pci", "bus": "slot2", "addr": "0.1"},
 }
 
 
