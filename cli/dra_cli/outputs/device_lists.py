@@ -44,6 +44,7 @@ def lines(
 
 
 def _summary(devices: Sequence[ListedDevice]) -> str:
+    devices = [device for device in devices if device.is_hardware]
     totals = Counter(state for device in devices for state in device.states)
     counts = ", ".join(f"{totals[state]} {state.value}" for state in State if totals[state])
     several = sum(len(device.states) > 1 for device in devices)
@@ -114,8 +115,9 @@ def _json_value(item: AttributeValue) -> Any:
 def to_json(devices: Sequence[ListedDevice], notices: Sequence[str]) -> JSON:
     # "totals" counts each device once, by its main state. "states" counts it in each of its states,
     # such as used and tainted.
-    by_state = Counter(device.state for device in devices)
-    in_any = Counter(state for device in devices for state in device.states)
+    hardware = [device for device in devices if device.is_hardware]
+    by_state = Counter(device.state for device in hardware)
+    in_any = Counter(state for device in hardware for state in device.states)
     states = [state for state in State if state is not State.UNKNOWN or by_state[state]]
     return {
         "devices": [device_to_json(device) for device in devices],

@@ -27,6 +27,12 @@ def test_the_device_for_monitors_is_listed_but_never_free(tmp_path):
     assert "gpu-admin" not in free
 
 
+def test_the_device_for_monitors_is_in_no_total_of_the_list(tmp_path):
+    node = VendorNode("nvidia").use()
+    assert devices(tmp_path, node).rows[-1] == "8 devices: 1 free, 3 used, 4 blocked"
+    assert devices(tmp_path, node, "-ojson").json()["totals"]["free"] == 1
+
+
 def test_another_drivers_device_of_that_name_is_a_card(tmp_path):
     node = VendorNode("nvidia")
     node.driver = "gpu.example.com"
