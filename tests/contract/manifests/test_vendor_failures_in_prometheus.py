@@ -12,7 +12,12 @@ from dra_testing.programs import prometheus
 from dra_testing.programs.command_line import dra
 from testcluster.polling import wait_for
 
-pytestmark = [pytest.mark.slow, pytest.mark.any_cluster, pytest.mark.timeout(900)]
+pytestmark = [
+    pytest.mark.control_plane,
+    pytest.mark.any_cluster,
+    pytest.mark.slow,
+    pytest.mark.timeout(900),
+]
 
 SLICES = f"{GROUP}/resourceslices"
 IN_USE, UNUSABLE = "DevicesFailedInUse", "DevicePoolUnusable"
