@@ -77,7 +77,7 @@ def test_a_failed_card_outlives_its_policy_and_is_returned_by_its_test(cluster):
     create_policy(cluster, "a", "a")
     wait_for("the condition", asks_for_reboot, LONG)
     assert (
-        " Failed (NeedsReboot), waits for reboot 0 taint "
+        " Failed (NeedsReboot), waits for reboot 0 - taint "
         in run(cluster, "list", card.address).rows[1]
     )
 
@@ -115,7 +115,8 @@ def test_start_says_what_is_wrong_before_it_creates_anything(cluster, tmp_path):
     team = operator_process.EvictionHarness(cluster, tmp_path)
     team.pod_with("gpu-0", "train", driver=DRIVER, pool="b")
     assert f"in use by {team.name}/train" in error("b/gpu-0", "--policy=b", "--ignore-dry-run")
-    assert run(cluster, "list", "--node=b", "-o", "json").json() == {"repairs": []}
+    listed = run(cluster, "list", "--node=b", "-o", "json").json()
+    assert listed == {"repairs": [], "awaitingApproval": []}
     assert "a node with --node" in run(cluster, "list", "b").err
 
 
