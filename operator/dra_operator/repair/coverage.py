@@ -23,11 +23,13 @@ def in_repair(observed: Observed, plan: Plan, store: Store) -> InRepair:
         maintenances += filter(repair.owns, observed.maintenances)
         if repair.pause and not repair.pause.ended_at:
             paused_nodes.add(repair.node)
-    # A fault can also lack a repair because of a person's drain. No alert of the policy says so.
     if not plan.dry_run and (plan.waiting or plan.unapproved):
-        devices.update(*(fault.target.group for fault in observed.faults if fault.has_lasted))
+        # No alert of the policy is about these cards, whichever others wait.
+        unattended = {target.selectors[0] for target in plan.unattended}
+        targets = (fault.target for fault in observed.faults if fault.has_lasted)
+        devices.update(*(item.group for item in targets if item.selectors[0] not in unattended))
         devices.update(card.device for card in plan.awaiting_approval)
-        maintenances += (latch.name for latch in plan.latched)
+        maintenances += (latch.name for latch in plan.latched if latch.card not in unattended)
     with store.locked() as cluster:
         rules = [rule for name in maintenances for rule in cluster.rules_of_maintenance(name)]
     devices.update(filter(None, (single_device(rule.spec) for rule in rules)))

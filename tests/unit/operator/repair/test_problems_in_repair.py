@@ -55,6 +55,18 @@ def test_another_card_counts_beside_one_that_waits():
     assert cluster.count() == 1
 
 
+@pytest.mark.parametrize("latch", [False, True])
+def test_a_postponed_card_counts_whether_or_not_another_waits(latch):
+    when = {"taints": [{"key": XID}], "for": "0s", "latch": latch}
+    cluster = Busy(requireApproval=True, massFaultShare="100%", when=when)
+    cluster.taint("gpu-0")
+    assert cluster.count() == 0
+    cluster.drain_address("0000:18:00.0")
+    assert cluster.count() == 1
+    cluster.taint(PARTITION)
+    assert cluster.count() == 1
+
+
 def test_a_waiting_card_is_left_out_with_its_partitions_after_it_has_left_its_slice():
     when = {"taints": [{"key": XID}], "for": "0s", "latch": True}
     cluster = Busy(requireApproval=True, when=when)
