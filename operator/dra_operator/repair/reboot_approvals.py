@@ -9,6 +9,7 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from dra_core.repair.repair_progress import Repair
+from dra_core.repair.repair_states import Phase
 from dra_core.repair.waiting_cards import LISTED_MAX, WaitingCard
 from dra_operator.repair import reboot_queue
 from dra_operator.repair.nodes import NodeState
@@ -55,6 +56,20 @@ def with_unapproved(observed: Observed, plan: Plan, approved: Collection[str]) -
     listed = (*cards, *plan.awaiting_approval)[:LISTED_MAX]
     unlisted = plan.unapproved + len(cards) - len(listed)
     return replace(plan, awaiting_approval=listed, unlisted=unlisted)
+
+
+def with_restarted_waits(observed: Observed, plan: Plan) -> Plan:
+    """Restarts the time to wait for each reboot that no longer waits for approval.
+
+    That wait also ends by the approval for another policy, or when no policy asks for one any more.
+    """
+    released = {card.repair for card in observed.policy.awaiting_approval}
+    released -= {card.repair for card in plan.awaiting_approval}
+    for repair in plan.out:
+        is_waiting = repair.name in released and repair.phase is Phase.FAILED
+        if is_waiting and would_request(observed, plan, repair):
+            plan = plan.with_repair(replace(repair, since=observed.now))
+    return plan
 
 
 def _is_request_due(observed: Observed, plan: Plan, repair: Repair) -> bool:
