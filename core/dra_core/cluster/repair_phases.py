@@ -99,6 +99,19 @@ def devices_in_repair(cluster: ClusterSnapshot) -> set[DeviceId]:
     return devices
 
 
+def requested(cluster: ClusterSnapshot) -> dict[DeviceId, str]:
+    """Returns, by published device, the name of an approval or a request that has yet to start."""
+    names: dict[DeviceId, str] = {}
+    for record in map(DeviceRepair, cluster.objects.get("DeviceRepair", {}).values()):
+        if "card" not in record.data.get("spec", {}):  # as in a snapshot
+            continue
+        if record.is_request and cluster.devices.has_pool(record.device.pool_id):
+            devices = cluster.devices.pool(record.device.pool_id).devices
+            pool = cards({device.id: device.traits for device in devices})
+            names |= dict.fromkeys(record.card.among(pool), record.name)
+    return names
+
+
 def pause_role(pod: JSON) -> str:
     """Returns the role of a repair's pod that keeps others off its node, otherwise ""."""
     role = labels_of(pod).get(ROLE_LABEL, "")

@@ -3,7 +3,7 @@
 import pytest
 
 from dra_core.control.maintenance import RULE_PREFIX, TAINT_KEY
-from dra_core.repair import repair_policy
+from dra_core.repair import device_repair, repair_policy
 from dra_testing.objects import builders
 from dra_testing.objects.small_clusters import GPU, node, running, stored, template, workload
 from dra_testing.programs.command_line import dra, write
@@ -84,6 +84,15 @@ def test_doctor_has_one_finding_for_a_repair_whose_reboot_waits(run):
     waiting["status"]["repairs"] = [CARD | repair | {"fault": "xid 48", "since": SINCE}]
     (finding,) = findings(run, *node("n1", 1), waiting)
     assert "waits for approval of its reboot" in finding["text"]
+
+
+def test_doctor_advises_no_drain_of_an_approved_card_that_waits_for_room(run):
+    approval = device_repair.new("repair-0", {"policy": "gpus", "card": CARD, "trigger": "Fault"})
+    approval["status"] = {"phase": "Pending"}
+    found = findings(run, *node("n1", tainted("a.io/xid")), *user(), approval)
+    (finding,) = (item for item in found if item["code"] == "tainted-in-use")
+    assert "DeviceRepair repair-0 is Pending" in finding["text"]
+    assert "dra drain" not in finding["fix"]
 
 
 def test_a_waiting_card_is_named_although_its_pool_is_gone(run):
