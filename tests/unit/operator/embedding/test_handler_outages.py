@@ -205,6 +205,9 @@ def test_an_unreadable_event_is_logged_with_advice_and_without_its_content(simul
     simulation.faults[path] = "invalid UTF-8"
     simulation.start()
     simulation.until_repeated(path)
+    # kopf can swallow a cancellation in the instant when a watch ends, and would then never stop.
+    simulation.faults.clear()
+    simulation.until(lambda: FIRST in simulation.handled)
     entry = next(entry for entry in simulation.logs if "advice" in entry)
     assert "delete the object that has invalid UTF-8" in entry["advice"]
     assert "secret" not in str(simulation.logs)
