@@ -46,7 +46,7 @@ def test_all_say_the_same_and_the_repair_is_counted_once(what, is_finished):
     assert bool(record.completed_at) == is_finished
     assert cluster.metric("repairs_failed", waits_for=what) == 1
     assert finished(cluster) == [0, is_finished, 0]
-    _, row = repair_history.repair_rows([repair_history.summary(record)], wide=False)
+    _, row = repair_history.repair_rows([repair_history.summary(record)], [], wide=False)
     assert row[4] == f"Failed ({record.reason}), waits for {what}"
 
     cluster.cards[0].taint = None
