@@ -9,6 +9,7 @@ from typing import Literal
 from unittest.mock import Mock
 
 import pytest
+import structlog
 
 from dra_driver import api, testing
 from dra_driver.profiles.gpu import GpuProfile
@@ -304,6 +305,58 @@ def test_only_a_graceful_restart_runs_the_functions_for_shutdown(node):
     node.context.at_shutdown(stopped)
     node.restart()
     stopped.assert_called_once()
+
+
+def test_the_driver_sees_the_state_of_its_claim(node):
+    claim = node.claim("acme-0")
+    seen = []
+
+    def note(*_):
+        state = node.context.claims()[claim.uid]
+        seen.append((state.is_in_use, state.is_ending))
+        return [api.ContainerEdits()]
+
+    node.driver.prepare = node.driver.unprepare = lambda *_, **__: note()
+    node.prepare(claim)
+    node.prepare(claim)
+    node.unprepare(claim)
+    assert seen == [(False, False), (True, False), (False, True)]
+    assert node.context.claims() == {}
+
+
+def test_a_reboot_ends_the_use_of_a_claim(node):
+    claim = node.claim("acme-0")
+    node.prepare(claim)
+    node.reboot()
+    assert node.context.claims() == {claim.uid: api.ClaimState(claim.results, is_in_use=False)}
+
+
+def test_the_node_has_a_capacity(tmp_path):
+    node = testing.Node(Acme, tmp_path, capacity={"cpu": "96", "nvidia.com/gpu": "8"})
+    assert node.context.node_capacity() == {
+        "cpu": "96",
+        "memory": "8Gi",
+        "pods": "110",
+        "nvidia.com/gpu": "8",
+    }
+
+
+def test_a_pool_that_was_valid_is_checked_again_after_a_change(node):
+    attributes = {"clock": 1}
+    node.driver.pools = lambda: [pool(api.Device("a", attributes))]
+    node.devices()
+    attributes["clock"] = 1.0
+    with pytest.raises(api.InvalidValue, match=r"attribute 'clock' is 1\.0"):
+        node.devices()
+
+
+def test_a_failed_rollback_is_logged_as_text(node):
+    node.driver.edits = Mock(side_effect=KeyError)
+    node.driver.unprepare = Mock(side_effect=OSError("stuck"))
+    with structlog.testing.capture_logs() as lines, pytest.raises(KeyError):
+        node.prepare(node.claim("acme-0"))
+    assert "exc_info" not in lines[0]  # structlog would draw it
+    assert "OSError: stuck" in lines[0]["exception"]
 
 
 def test_callbacks_are_recorded_and_threads_do_not_start(node):
