@@ -44,3 +44,8 @@ class Result:
     seconds: float = field(default=0.0, compare=False)
     #: That of a CallFailed.
     fault: str = field(default="", compare=False)
+
+    @property
+    def warning(self) -> str:
+        """What a passed check has seen, but cannot judge."""
+        return self.message.partition("warning: ")[2] if self.outcome == "passed" else ""

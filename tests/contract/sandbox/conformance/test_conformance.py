@@ -101,7 +101,9 @@ def cards(tmp_path_factory):
 @pytest.mark.slow
 @pytest.mark.parametrize("check", [c for c in suite.CHECKS if c not in NEED_MORE])
 def test_a_driver_without_a_bug_passes(cards, check):
-    assert cards("Cache", check) == Result(check, "passed")
+    tries_each_kind = check in ("prepare", "unprepare", "prepare-twice", "admin-access")
+    message = "kinds of device: card-0, card-4" if tries_each_kind else ""
+    assert cards("Cache", check) == Result(check, "passed", message)
 
 
 @pytest.mark.slow
