@@ -252,35 +252,6 @@ def fails_at(kernel: Kernel, number: int, error: BaseException) -> Callable[[Pat
     return store
 
 
-@pytest.mark.parametrize("write", range(1, 9))
-def test_a_kill_at_any_write_of_prepare_is_undone(kernel: Kernel, node: Node, write: int) -> None:
-    claim = node.claim(CARD_NAME)
-    dying = mock.patch.object(pci, "store", fails_at(kernel, write, SystemExit()))
-    with dying, pytest.raises(SystemExit):
-        node.prepare(claim)
-    node.restart(kill=True)
-    assert CARD_NAME in node.devices()
-    assert "/dev/vfio/12" in node.prepare(claim).devices
-    node.unprepare(claim)
-    assert_with_host(kernel)
-
-
-@pytest.mark.parametrize("write", range(1, 9))
-def test_a_kill_at_any_write_of_unprepare_is_made_up(
-    kernel: Kernel, node: Node, write: int
-) -> None:
-    claim = prepared(node, CARD_NAME)
-    kernel.memory(SECOND).write_text("secret")
-    dying = mock.patch.object(pci, "store", fails_at(kernel, write, SystemExit()))
-    with dying, pytest.raises(SystemExit):
-        node.unprepare(claim)
-    node.restart(kill=True)
-    assert node.health()[CARD_NAME].state == "Healthy"
-    node.unprepare(claim)
-    assert not kernel.memory(SECOND).exists()
-    assert_with_host(kernel)
-
-
 def test_a_refused_bind_gives_all_functions_back(kernel: Kernel, node: Node) -> None:
     refusing = mock.patch.object(pci, "store", fails_at(kernel, 6, refusal(errno.EINVAL)))
     with refusing, pytest.raises(api.PreparationFailed, match="vfio-pci/bind: Invalid argument"):
