@@ -51,7 +51,9 @@ def test_a_clash_among_the_devices_is_found(run, fields):
 @pytest.mark.parametrize("fields", ["{count: 2}", ALL], ids=["count", "all"])
 def test_a_driver_that_accepts_any_number_loses_no_check(run, fields):
     checks = *FOR_ANY_NUMBER, "two-requests", "several-claims", "two-shares"
-    assert run("Good", fields, *checks) == dict.fromkeys(checks, "passed")
+    results = run("Good", fields, *checks)
+    assert results.pop("admin-access").startswith("passed kinds of device: card-0")
+    assert set(results.values()) == {"passed"}
 
 
 @pytest.mark.parametrize("fields", ["{}", "{count: 3}"], ids=["one", "three"])

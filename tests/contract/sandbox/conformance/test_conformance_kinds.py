@@ -51,7 +51,7 @@ def test_the_manuals_driver_passes_all_checks(tmp_path):
 SLIPS = {
     "typo": (drivers.Typo, "prepare", "prepare fails"),
     "no release": (drivers.NeverDestroys, "unprepare", "leaves the hardware set up"),
-    "made anew": (drivers.GivesANewId, "prepare-twice", "other devices than the first"),
+    "made anew": (drivers.GivesANewId, "prepare-twice", "changes the container edits"),
     "a second engine": (drivers.StartsAnotherEngine, "prepare-twice", "once more"),
     "a monitor destroys": (drivers.MonitorDestroys, "admin-access", "adminAccess"),
 }
