@@ -381,6 +381,22 @@ def test_a_taint_from_before_the_reboot_stays_while_the_claim_waits(tmp_path):
         assert tainted_names(health) == ["gpu-0"]
 
 
+@pytest.mark.parametrize("name", ["gpu-0", ("node", "gpu-0")], ids=["name", "pair"])
+@pytest.mark.parametrize("pools", [POOLS, []], ids=["awaits its prepare", "is in no pool"])
+def test_a_request_clears_no_taint_while_the_driver_reports_a_fault(pools, name, tmp_path):
+    key = "node", "gpu-0"
+    Faults(tmp_path / "health.json", 60).update({key}, {key: BAD}, 0)
+    request = tmp_path / "health.clear"
+    request.write_text("node/gpu-0")
+    driver = Mock(pools=lambda: pools, health=lambda: {name: BAD})
+
+    with running(driver, tmp_path, awaiting_prepare=awaiting("gpu-0")) as health:
+        health.pools()
+        wait_for("the answer", lambda: not request.exists())
+
+    assert key in Faults(tmp_path / "health.json", 60).tainted()
+
+
 @pytest.mark.parametrize(
     ("is_shared", "tainted"),
     [
