@@ -19,7 +19,7 @@ from dra_core.errors import InvalidObject, InvalidValue, StorageError, listed
 from dra_core.model.devices import DeviceId
 from dra_core.names import ClaimUID, DriverName
 from dra_driver.claims.cdi_directory import CdiDirectory
-from dra_driver.claims.checkpoint_directory import CheckpointDirectory, Note
+from dra_driver.claims.checkpoint_directory import HANGS_TO_GIVE_UP, CheckpointDirectory, Note
 from dra_driver.claims.claim_locks import ClaimLocks
 from dra_driver.claims.large_claims import LargeClaims
 from dra_driver.claims.metadata_directory import METADATA_DIR, MetadataDirectory
@@ -51,6 +51,10 @@ _POLL_INTERVAL: Final = 0.1
 _NO_CDI_FILE: Final = "its CDI file is missing or damaged; run dra state repair to restore it"
 _NO_CHECKPOINT: Final = "its checkpoint is lost; the driver reads the claim from the API server"
 _REBOOTED: Final = "the claim was prepared before a reboot; the driver will prepare it again"
+_GIVEN_UP: Final = (
+    "its prepare has hung twice since the reboot, and the driver no longer repeats it by itself; "
+    "replace the claim's pods"
+)
 _UNFINISHED: Final = (
     "prepare or unprepare did not finish; the kubelet or the driver will unprepare the claim"
 )
@@ -123,6 +127,8 @@ class Inspection:
         if self._cdi_directory.has_document(uid, checkpoint.cdi):
             return State.PREPARED, ""
         if checkpoint.boot_id != files.boot_id():  # devices may have other numbers now
+            if self._checkpoints.hangs(uid, files.boot_id(), "prepare") >= HANGS_TO_GIVE_UP:
+                return State.REBOOTED, _GIVEN_UP
             return State.REBOOTED, _REBOOTED
         return State.NO_CDI_FILE, _NO_CDI_FILE
 

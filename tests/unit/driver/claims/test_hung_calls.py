@@ -8,6 +8,7 @@ import pytest
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import UNPREPARE_FAILED_KEY
 from dra_driver.claims.inspection import Inspection
+from dra_driver.linux import files
 from dra_testing.driver.claims_in_memory import DRIVER, POOL, TICK, result, until
 
 #: The driver's --claim-timeout while a call is meant to hang, and a kubelet's call that gives up.
@@ -329,6 +330,14 @@ def test_an_unprepare_has_its_own_two_attempts_after_a_prepare_is_given_up(seria
     serial.start()
 
     assert serial.unprepare("dead") == ""
+
+
+@pytest.mark.parametrize(("hangs", "text"), [(1, "will prepare it again"), (2, "has hung twice")])
+def test_dra_state_promises_no_prepare_that_is_given_up(serial, monkeypatch, hangs, text):
+    monkeypatch.setattr(files, "boot_id", lambda: REBOOTED["boot"])
+    hang_in_prepare(serial, hangs, **REBOOTED)
+
+    assert text in state(serial).claims()[0].problem
 
 
 def test_a_prepare_that_is_given_up_hides_no_fault(serial):
