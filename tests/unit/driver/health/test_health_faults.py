@@ -169,3 +169,24 @@ def test_a_taint_that_only_the_former_instance_has_cleared_is_stored_again(fault
     assert history(successor, [UNKNOWN]) == [True]
 
     assert GPU in Faults(tmp_path / "health.json", 20.0).tainted()
+
+
+def test_the_former_instance_leaves_a_taint_that_only_its_successor_has(faults, tmp_path):
+    other = ("node", "gpu-1")
+    history(faults, [BAD])
+    Faults(tmp_path / "health.json", 20.0).update({GPU, other}, {other: BAD}, 0.0)
+
+    history(faults, [BAD])
+
+    assert set(Faults(tmp_path / "health.json", 20.0).tainted()) == {GPU, other}
+
+
+def test_a_lifted_taint_that_the_former_instance_stores_again_is_removed(faults, tmp_path):
+    history(faults, [BAD])
+    successor = Faults(tmp_path / "health.json", 20.0)
+    assert history(successor, [GOOD] * 3) == [True, True, False]
+    history(faults, [BAD])
+
+    history(successor, [GOOD])
+
+    assert not Faults(tmp_path / "health.json", 20.0).tainted()
