@@ -16,6 +16,7 @@ from testcluster.polling import wait_for
 
 NAMESPACE = "default"
 SCRAPES = 5
+MODEL = {"productName": "NVIDIA H100 80GB HBM3"}
 _IDLE_SECONDS = 5.0
 
 
@@ -41,7 +42,7 @@ def partition(requests: Requests, claims: int, devices: int) -> None:
     def create(node: int) -> None:
         pool = f"gpu-node-{node:04}.example.com"
         partitions = (
-            builders.device(f"gpu-{card}-{n}", {"parentUUID": f"GPU-{node:08}-{card:027}"})
+            builders.device(f"gpu-{card}-{n}", {"parentUUID": f"GPU-{node:08}-{card:027}"} | MODEL)
             | {"capacity": {"memory": {"value": "10Gi"}}}
             for card in range(4)
             for n in range(devices)

@@ -8,7 +8,7 @@ from typing import Final
 
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
-from dra_core.cluster.inventory import model_of
+from dra_core.cluster.device_models import model_of
 from dra_core.cluster.rejections import offering_nodes
 from dra_core.errors import counted
 from dra_core.pools.cards import cards

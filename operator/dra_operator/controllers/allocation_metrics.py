@@ -69,7 +69,8 @@ def _uses(
             continue
         owner = claim.namespace, claim.name, _only_pod(claim)
         for result, part in zip(claim.results, claim_parts, strict=True):
-            yield (result.driver, result.pool, result.device, part.card, *owner), result, part
+            labels = result.driver, result.pool, result.device, part.card, part.model, *owner
+            yield labels, result, part
         count += len(_devices(claim))
         if count >= SERIES_MAX:
             return

@@ -8,7 +8,7 @@ import json
 import socket
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Final
@@ -38,6 +38,8 @@ class CheckResult:
 
 
 Check = Callable[[], Sequence[CheckResult]]
+#: Returns a response: a text or, if that is large, its encoded pieces.
+Page = Callable[[], str | Sequence[bytes]]
 
 
 class ProbeServer:
@@ -52,7 +54,7 @@ class ProbeServer:
         self,
         address: tuple[str, int],
         checks: dict[str, Check],
-        texts: dict[str, Callable[[], str]] | None = None,
+        texts: Mapping[str, Page] | None = None,
     ) -> None:
         cached = {path: _Cached(check) for path, check in checks.items()}
         handler = type("_Handler", (_Handler,), {"checks": cached, "texts": texts or {}})
@@ -135,7 +137,7 @@ class _Cached:
 
 class _Handler(BaseHTTPRequestHandler):
     checks: dict[str, Check]
-    texts: dict[str, Callable[[], str]]
+    texts: Mapping[str, Page]
     timeout = _IDLE
     server_version = "dragoman"
     sys_version = ""
@@ -143,7 +145,9 @@ class _Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         path = self.path.partition("?")[0]
         if path in self.texts:
-            self._send(200, self.texts[path]().encode(), "text/plain; version=0.0.4")
+            page = self.texts[path]()
+            chunks = [page.encode()] if isinstance(page, str) else page
+            self._send(200, chunks, "text/plain; version=0.0.4")
             return
         check = self.checks.get(path)
         if check is None:
@@ -155,14 +159,14 @@ class _Handler(BaseHTTPRequestHandler):
         self._answer(200 if ok else 503, {"ok": ok, "conditions": [asdict(c) for c in conditions]})
 
     def _answer(self, status: int, body: object) -> None:
-        self._send(status, (json.dumps(body, indent=2) + "\n").encode(), "application/json")
+        self._send(status, [(json.dumps(body, indent=2) + "\n").encode()], "application/json")
 
-    def _send(self, status: int, content: bytes, kind: str) -> None:
+    def _send(self, status: int, chunks: Sequence[bytes], kind: str) -> None:
         self.send_response(status)
         self.send_header("Content-Type", kind)
-        self.send_header("Content-Length", str(len(content)))
+        self.send_header("Content-Length", str(sum(map(len, chunks))))
         self.end_headers()
-        self.wfile.write(content)
+        self.wfile.writelines(chunks)
 
     def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - its names
         """Log nothing. The base class would write each request to standard error."""

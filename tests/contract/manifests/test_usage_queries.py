@@ -22,16 +22,16 @@ from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.slow
 
-WHO, HOURS = re.findall(
-    r"(?s)```text\n(.*?)```", advice.section("operate/monitoring.md", "Who had which device")
-)
+PAGE = advice.section("operate/monitoring.md", "Who had which device")
+WHO, HOURS = re.findall(r"(?s)```text\n(.*?)```", PAGE)
 MINUTES = 300
 MEMORY = {"memory": {"value": "40Gi"}}
+A100 = {"productName": "A100"}
 #: A whole card, one with four equal partitions, and one that claims share by memory.
 DEVICES = [
-    builders.device("gpu-0", {"uuid": "GPU-whole"}),
-    *(builders.device(f"gpu-1-{n}", {"parentUUID": "GPU-parts"}) for n in range(4)),
-    builders.device("gpu-2", {"uuid": "GPU-shared"})
+    builders.device("gpu-0", {"uuid": "GPU-whole", "productName": "H100"}),
+    *(builders.device(f"gpu-1-{n}", {"parentUUID": "GPU-parts"} | A100) for n in range(4)),
+    builders.device("gpu-2", {"uuid": "GPU-shared"} | A100)
     | {"allowMultipleAllocations": True, "capacity": MEMORY},
 ]
 #: Each claim's namespace, name, devices, pods, and first and last minute.
@@ -111,8 +111,14 @@ def test_the_queries_tell_the_story(promtool, tmp_path):
 
     panels = json.loads((prometheus.MONITORING / "dashboard.json").read_text())["panels"]
     [on_dashboard] = [p["targets"][0]["expr"] for p in panels if "Card-hours" in p["title"]]
-    card_hours = {"team-a": 3, "team-b": 0.75 * 4 + 0.5, "team-c": 0.25 * 2 + 0.5}
-    hours = {of_team(team, driver=builders.GPU): value for team, value in card_hours.items()}
+    hours = {
+        of_team("team-a", driver=builders.GPU, model="H100"): 3,
+        of_team("team-b", driver=builders.GPU, model="A100"): 0.75 * 4,
+        of_team("team-b", driver=builders.GPU, model="H100"): 0.5,
+        of_team("team-c", driver=builders.GPU, model="A100"): 0.25 * 2 + 0.5,
+    }
+    device_hours = dict(zip(hours, (3, 3 * 4, 0.5, 2 + 1), strict=True))
+    for_devices, for_cards = re.search(r"device-hours.*`(\w+)` instead of `(\w+)`", PAGE).groups()
     partitions = [of_team("team-b", claim="shared", device=f"gpu-1-{n}") for n in range(3)]
     cases = [
         case(
@@ -122,6 +128,7 @@ def test_the_queries_tell_the_story(promtool, tmp_path):
         case(who("GPU-whole", 250), {}),
         case(who("GPU-parts", 105), dict.fromkeys(partitions, 0.25)),
         case(HOURS, hours),
+        case(HOURS.replace(for_cards, for_devices), device_hours),
         case(on_dashboard.replace("$driver", ".*").replace("$__range", "1d"), hours),
     ]
     test = {"interval": "1m", "input_series": [*recorded_series()], "promql_expr_test": cases}

@@ -14,6 +14,8 @@ from dra_operator.process.resources import CLAIMS, SLICES
 from dra_testing.objects import builders
 from dra_testing.objects.builders import GPU, result
 
+NVIDIA = "gpu.nvidia.com"
+
 
 class Exporter:
     def __init__(self):
@@ -56,11 +58,35 @@ def test_the_series_are_off_by_default():
 
 def test_each_device_of_a_claim_has_a_series(exporter):
     exporter.allocate("c", result(GPU, "n1", "gpu-0"), result("nic.io", "n1", "eth0"))
-    owner = {"pool": "n1", "card": "", "namespace": "ml", "claim": "c", "pod": "p"}
+    owner = {"pool": "n1", "card": "", "model": "", "namespace": "ml", "claim": "c", "pod": "p"}
     assert [sample.labels for sample in exporter.samples()] == [
         {"driver": GPU, "device": "gpu-0", **owner},
         {"driver": "nic.io", "device": "eth0", **owner},
     ]
+
+
+def test_a_partition_has_the_model_of_its_card_also_while_the_slice_is_missing(exporter):
+    slot = {"resource.kubernetes.io/pciBusID": "0000:18:00.0"}
+    devices = [
+        builders.device("vfio", slot | {"uuid": "b1", "type": "vfio", "productName": "GH100"}),
+        builders.device("whole", slot | {"uuid": "GPU-1", "productName": "H100"}),
+        builders.device("part", {"parentUUID": "GPU-1", "productName": "H100 1g.10gb"}),
+        builders.device("other", {"uuid": "GPU-2", "productName": "A100"}),
+    ]
+    published = builders.resource_slice("n1", *devices, driver=NVIDIA, uid="s")
+    exporter.store.handle(SLICES, "ADDED", published)
+    exporter.allocate("c", result(NVIDIA, "n1", "part"), result(NVIDIA, "n1", "other"))
+    exporter.store.handle(SLICES, "DELETED", published)
+    assert [sample.labels["model"] for sample in exporter.samples()] == ["H100", "A100"]
+
+
+def test_many_series_are_one_family_in_small_chunks(exporter):
+    for number in range(20):
+        exporter.allocate(f"c{number}", *(result(GPU, f"n{number}", f"d{n}") for n in range(32)))
+    text = exporter.metrics.text()
+    assert text.count("# TYPE dra_operator_device_allocated ") == 1
+    assert len(exporter.samples()) == 640
+    assert max(map(len, exporter.metrics.chunks())) < len(text) / 2
 
 
 @pytest.mark.parametrize("pods", [(), ("a", "b")], ids=["no pod", "shared"])
