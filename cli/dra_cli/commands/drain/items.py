@@ -13,7 +13,6 @@ from dra_cli.commands.drain import added_devices
 from dra_cli.commands.drain.derived_names import is_derived
 from dra_cli.inputs.named_devices import (
     NamedDevices,
-    as_address,
     has_address,
     is_card_of,
     stored_cards,
@@ -33,12 +32,7 @@ def given_items(
     """
     drains = [drain for drain in existing if not drain.policy]
     items = _items_for(names, drains, lookup)
-    former = _former_items(names, items, lookup)
-    repeated = [
-        drain
-        for drain in drains
-        if _is_repeated(drain, items, names, lookup) or _has_former_items(drain, former)
-    ]
+    repeated = [drain for drain in drains if _is_repeated(drain, items, names, lookup)]
     if requested_name:
         repeated = [drain for drain in repeated if drain.name == requested_name]
     else:
@@ -63,21 +57,6 @@ def _items_for(
     if not (lookup.all or cards):
         raise lookup.unknown_flags()
     return cards | new_items
-
-
-def _former_items(
-    names: Sequence[str], items: set[Selector], lookup: NamedDevices
-) -> set[Selector]:
-    """Returns the items as a stored drain without EXACT_ITEMS has them for the same names."""
-    addresses = list(filter(as_address, names))
-    kept = {item for item in items if not any(has_address(item, text) for text in addresses)}
-    return kept.union(*map(lookup.former_items, addresses)) if addresses else set()
-
-
-def _has_former_items(drain: Maintenance, former: set[Selector]) -> bool:
-    if drain.has_exact_items or not former:
-        return False
-    return set(added_devices.given(drain)) == former
 
 
 def _means_stored_card(name: str, stored: Sequence[Selector], lookup: NamedDevices) -> bool:

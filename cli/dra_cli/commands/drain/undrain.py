@@ -212,7 +212,10 @@ def _return_to_service(
         removed = set(maintenance.selectors).difference(staying)
         leaving[maintenance.name] = holdings.released(maintenance.name, removed)
     if not leaving:
-        terminal.line("none of the devices is under maintenance")
+        twins = holdings.devices.twins(selectors)
+        if twins.isdisjoint(holdings.kept_out_by(holdings.maintenances)):
+            terminal.line("none of the devices is under maintenance")
+        _report_other_holders(set(), twins, holdings.maintenances, holdings)
         _report_other_taints(wanted, holdings)
         _report_refused(wanted, holdings)
         return 0
@@ -293,10 +296,26 @@ def _finish(
     covered = {name for name in supplements if holdings.held[name].isdisjoint(wanted)}
     for name in sorted(remaining_holders - covered):
         terminal.notice(_about_holder(name, wanted, selectors, remaining_holders, holdings))
-    for name in sorted(holdings.maintenances.keys() - remaining_holders):
-        if held := holdings.kept_out_by([name]) & released:
-            terminal.notice(_still_holds(holdings.maintenances[name], _listed(held)))
+    others = holdings.maintenances.keys() - remaining_holders
+    _report_other_holders(released, holdings.devices.twins(selectors), others, holdings)
     return int(bool(remaining_holders))
+
+
+def _report_other_holders(
+    released: set[DeviceId], twins: set[DeviceId], names: Collection[str], holdings: Holdings
+) -> None:
+    """Names those of the maintenances that keep devices out which the user may expect back.
+
+    ``released`` are devices that another maintenance has let go. ``twins`` belong to the named
+    cards without being selected, as the virtual functions of a NIC do.
+    """
+    for name in sorted(names):
+        kept_out = holdings.kept_out_by([name])
+        if kept_out & twins:
+            held = kept_out & (twins | released)
+            terminal.notice(_about_holder(name, held, set(), {name}, holdings))
+        elif held := kept_out & released:
+            terminal.notice(_still_holds(holdings.maintenances[name], _listed(held)))
 
 
 def _about_holder(

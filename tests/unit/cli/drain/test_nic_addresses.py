@@ -54,27 +54,45 @@ STORED = {
 }
 
 
-@pytest.mark.parametrize(("nic", "stored"), STORED.values(), ids=STORED)
-def test_a_stored_drain_is_found_by_its_address(nics, nic, stored):
+@pytest.fixture(params=STORED)
+def stored_name(nics, request):
+    """Stores a drain that has an item for each function, and returns its name."""
+    nic, stored = STORED[request.param]
     if nic:
         nics.publish(nic, driver=NET)
-    name = default_name(stored)
-    nics.store(name, *(item.to_json() for item in stored))
-    nics.run(f"drain {PORT}")
-    assert list(nics.specs()) == [name]
-    nics.run(f"undrain {PORT}")
+    nics.store(default_name(stored), *(item.to_json() for item in stored))
+    return default_name(stored)
+
+
+def test_a_stored_drain_of_functions_ends_by_its_name(nics, stored_name):
+    nics.run(f"undrain --name {stored_name}")
     assert items(nics) == []
 
 
-def test_a_stored_drain_that_lacks_the_functions_says_how_to_cover_them(lab):
+@pytest.mark.parametrize("flags", ["", "--dry-run"])
+@pytest.mark.parametrize("nic", [[NIC], []], ids=["published", "not published"])
+def test_undrain_of_a_nic_names_the_drain_that_holds_its_functions(nics, nic, flags):
+    nics.publish(*nic, driver=NET)
+    stored = [*(Selector(NET, "n1", "nic") for _ in nic), *FUNCTION_ITEMS]
+    nics.store(default_name(stored), *(item.to_json() for item in stored))
+    done = nics.run(f"undrain {PORT} {flags}")
+    assert f"DeviceMaintenance {default_name(stored)} still holds n1/vf-0, n1/vf-1" in done.err
+    assert "none of the devices" not in done.out
+
+
+def test_the_advice_of_undrain_returns_the_functions(nics):
+    nics.store(default_name(FUNCTION_ITEMS), *(item.to_json() for item in FUNCTION_ITEMS))
+    advice = nics.run(f"undrain {PORT}").err.partition("run: dra ")[2].splitlines()[0]
+    nics.run(advice)
+    assert items(nics) == []
+
+
+def test_a_drain_by_address_covers_the_functions_that_a_stored_drain_lacks(lab):
     function = device("vf", {"pciAddress": "0000:3b:00.2", "isSriovVf": True})
     lab.publish(NIC, function, driver=NET)
     stored = Selector(NET, "n1", "nic")
     lab.store(default_name([stored]), stored.to_json())
-    warning = lab.run(f"drain {PORT}").err
-    assert len(items(lab)) == 1
-    advice = warning.partition("run: dra ")[2].splitlines()[0]
-    assert "vf, virtual functions of the card" in lab.run(advice).out
+    assert "vf, virtual functions of the card" in lab.run(f"drain {PORT}").out
 
 
 def test_the_drain_of_a_function_outlasts_that_of_its_nic(nics):
