@@ -96,7 +96,7 @@ def _claim_of_group(
 ) -> str | None:
     """Returns the name of a PodGroup's existing claim for an entry of ``resourceClaims``.
 
-    Snapshots have no annotations, so the claim is known by its owner and its generated name.
+    Snapshots may lack its annotation, so the claim is known by its owner and its generated name.
     """
     for (claim_ns, name), claim in snapshot.objects.get("ResourceClaim", {}).items():
         name_matches = claim_ns == namespace and name.rpartition("-")[0] == f"{group}-{entry}"

@@ -80,9 +80,8 @@ class Explanations:
         #: By claim, how many pods refer to it.
         self._claim_users: Counter[Key] = Counter()
         for pod in cluster.objects.get("Pod", {}).values():
-            self._claim_users.update(
-                (namespace_of(pod), name) for name in set(claim_names(pod).values())
-            )
+            names = set(claim_names(cluster.with_owned_claims(pod)).values())
+            self._claim_users.update((namespace_of(pod), name) for name in names)
             if node_of(pod):
                 terms = required_terms(pod, "podAntiAffinity")
                 self._anti_affinities += ((term, pod) for term in terms)
@@ -108,6 +107,7 @@ class Explanations:
 
     def _shape_of(self, pod: JSON) -> str:
         """Returns the pod's shape, including which pods repel it and whether it is in an update."""
+        pod = self._cluster.with_owned_claims(pod)
         claims = [*claim_names(pod).values()]
         own_claims = [
             c for c in claims if _is_own((namespace_of(pod), c), self._claim_users, self._cluster)

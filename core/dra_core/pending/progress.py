@@ -235,7 +235,7 @@ def _explain_placement(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[
     """Yields what keeps the pod off the nodes, or else what the scheduler says about it."""
     pod = claims.pod
     # First look at the nodes without regard to where the pod's allocated claims are.
-    anywhere = claims.context(cluster, anywhere=True)
+    anywhere = claims.context_to_explain(cluster)
     if not anywhere.nodes and not cluster.nodes() and "Node" in cluster.unlisted:
         yield from claims.obstacles  # without Nodes and slices, no node is known
         yield from _explain_devices(claims.waiting, anywhere, cluster)
@@ -505,8 +505,7 @@ def _pods_of(claim: Claim, namespace: str, cluster: ClusterSnapshot) -> list[str
     """Returns the names of pods that refer to the claim and have not ended."""
     return [
         name
-        for (space, name), pod in cluster.objects.get("Pod", {}).items()
-        if space == namespace
-        and not has_ended(pod)
-        and claim.metadata.name in claim_names(pod).values()
+        for name, pod in cluster.in_namespace("Pod", namespace).items()
+        if not has_ended(pod)
+        and claim.metadata.name in claim_names(cluster.with_owned_claims(pod)).values()
     ]

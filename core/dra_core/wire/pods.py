@@ -10,6 +10,8 @@ from typing import Any, Final
 
 from dra_core.wire.codec import JSON
 
+#: An annotation of a claim that was made from a template: its name in ``spec.resourceClaims``.
+POD_CLAIM_NAME: Final = "resource.kubernetes.io/pod-claim-name"
 #: Reasons in the state of a container that the runtime could not create or start.
 _START_FAILURES: Final = (
     "CreateContainerError", "CreateContainerConfigError", "RunContainerError", "StartError",

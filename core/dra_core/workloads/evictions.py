@@ -26,7 +26,10 @@ def evict(pods: Iterable[JSON], cluster: ClusterSnapshot, *, for_good: bool = Fa
     generated = {
         (namespace, reference.get("resourceClaimName"))
         for (namespace, _), pod in evicted.items()
-        for reference in (*generated_claims(pod), extended_claim_status(pod))
+        for reference in (
+            *generated_claims(cluster.with_owned_claims(pod)),
+            extended_claim_status(pod),
+        )
     }
     for key, claim in list(cluster.objects.get("ResourceClaim", {}).items()):
         users = (claim.get("status") or {}).get("reservedFor") or []
