@@ -9,13 +9,14 @@ from dra_cli.outputs import explanations
 from dra_core.allocation.reasons import Code, Finding, cause_of
 from dra_core.cluster.snapshot import namespace_of
 from dra_core.errors import counted, listed
-from dra_core.simulation.outcomes import Outcome
+from dra_core.simulation.outcomes import EqualPods, Outcome, by_equal_pods
 from dra_core.simulation.simulation import ROOM_MAX, is_recreated
 from dra_core.wire import JSON
 from dra_core.workloads import workloads
 from dra_core.workloads.replicas import Placed
+from dra_core.workloads.tie_breaks import OTHERS
 
-#: How many replicas of a workload the text lists.
+#: How many replicas of a workload, or equal pods, the text lists.
 _LISTED: Final = 20
 
 
@@ -27,12 +28,17 @@ def lines(outcomes: Sequence[Outcome], doubt: Finding | None = None) -> Iterator
     end = f"; {doubt.text}" if doubt else ""
     if not outcomes:
         yield f"no pod would lose a device{end}"
-    for outcome in outcomes:
+    for outcome in by_equal_pods(outcomes):
         cause = _cause(outcome) or _why_no_replicas(outcome)
-        verdict = f"{workloads.title(outcome.workload)}{_verdict(outcome, cause)}{end}"
-        yield " ".join(verdict.split())
+        caveats = outcome.caveats
+        if outcome.equal_pods:
+            verdict = _equal_pods_verdict(outcome, outcome.equal_pods, cause)
+            caveats = _caveats_of(outcome.equal_pods, outcomes)
+        else:
+            verdict = f"{workloads.title(outcome.workload)}{_verdict(outcome, cause)}"
+        yield " ".join(f"{verdict}{end}".split())
         rollout = [outcome.rollout] if outcome.rollout and not outcome.hangs else []
-        for finding in (*outcome.caveats, *rollout):
+        for finding in (*caveats, *rollout):
             yield from explanations.lines(finding, 1)
         if outcome.kept:
             why = "its pod template is unchanged: " if outcome.is_unchanged else ""
@@ -44,6 +50,24 @@ def lines(outcomes: Sequence[Outcome], doubt: Finding | None = None) -> Iterator
                 yield f"  replica {number} on {_node_and_devices(placed)}"
             if len(outcome.placed) > _LISTED:
                 yield f"  and {len(outcome.placed) - _LISTED} more; -o json lists them"
+
+
+def _equal_pods_verdict(loser: Outcome, equal: EqualPods, cause: str) -> str:
+    """Returns the one line that stands for all the pods."""
+    state = "are equal"
+    if loser.displaced and is_recreated(loser.workload):
+        state = "lose their places, are recreated"
+    elif loser.displaced:
+        state = "lose their places, have no controller, are copied"
+    why = f": {cause}" if cause else ""
+    return f"pods {listed(equal.names, _LISTED)} {state}, and {equal.losers} would not run{why}"
+
+
+def _caveats_of(equal: EqualPods, outcomes: Sequence[Outcome]) -> list[Finding]:
+    """Returns the caveats of all the pods, except those on chance, which their verdict includes."""
+    chance = {tie_breaks.topic for tie_breaks in OTHERS}
+    caveats = (c for outcome in outcomes if outcome.equal_pods is equal for c in outcome.caveats)
+    return list({c.text: c for c in caveats if c.facts.get("topic") not in chance}.values())
 
 
 def _cause(outcome: Outcome) -> str:

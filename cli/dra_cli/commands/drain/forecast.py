@@ -6,12 +6,13 @@ from collections.abc import Collection, Iterator
 from typing import TYPE_CHECKING, Final
 
 from dra_cli.commands.drain import drained_pods
-from dra_cli.inputs import cluster
+from dra_cli.inputs import cluster, gated_fields
 from dra_cli.outputs import explanations
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import ANY_DRAIN_TAINT, TAINT_KEY, Phase
-from dra_core.errors import DraError, counted
+from dra_core.errors import DraError, counted, listed
 from dra_core.model.devices import DeviceId
+from dra_core.simulation.outcomes import Outcome, by_equal_pods
 from dra_core.simulation.simulation import Simulation, is_recreated
 from dra_core.wire import API_VERSION
 from dra_core.workloads import workloads
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
 _TAINT: Final = {"key": TAINT_KEY, "value": ANY_DRAIN_TAINT.value, "effect": "NoSchedule"}
 #: So many of the pods that would find no device are listed with the reasons.
 _EXPLAINED: Final = 3
+#: So many equal pods are named.
+_LISTED: Final = 20
 
 
 def pod_lines(
@@ -52,6 +55,7 @@ def forecast(client: ApiClient, devices: Collection[DeviceId], notice: Notice) -
         cluster.from_server(client, snapshot, "", notice)
         if snapshot.has_all_pods:
             snapshots.read_for_new_pods(client, snapshot, [""])
+            gated_fields.set_server_gates(snapshot, client, None, "")
             return list(lines(snapshot, devices))
         notice("cannot tell whether evicted pods would find other devices")
     except DraError as error:
@@ -78,15 +82,15 @@ def lines(snapshot: ClusterSnapshot, devices: Collection[DeviceId]) -> Iterator[
     yield from (f"{text}." for text in sorted(simulation.assumptions))
     outcomes = simulation.run([], evicted)
     stuck = [outcome for outcome in outcomes if not outcome.runs]
-    uncertain = [outcome for outcome in outcomes if outcome.is_uncertain]
+    uncertain = [outcome for outcome in outcomes if outcome.is_uncertain and not outcome.equal_pods]
     if outcomes and not stuck and not uncertain:
         pods = "The evicted pod" if len(outcomes) == 1 else f"All {len(outcomes)} evicted pods"
         yield f"{pods} would find other devices."
     if stuck:
         yield f"{len(stuck)} of {counted(len(outcomes), 'evicted pod')} would find no device:"
-    for number, outcome in enumerate(stuck):
-        yield f"  {workloads.title(outcome.workload)}"
-        if number < _EXPLAINED:
+    for outcome in by_equal_pods(stuck):
+        yield f"  {_title(outcome)}"
+        if any(outcome is explained for explained in stuck[:_EXPLAINED]):
             for reason in outcome.reasons:
                 yield from explanations.lines(reason, 2)
     if uncertain:
@@ -96,3 +100,11 @@ def lines(snapshot: ClusterSnapshot, devices: Collection[DeviceId]) -> Iterator[
     bare = [pod for pod in evicted if not is_recreated(pod)]
     if bare:
         yield f"This assumes that you recreate {counted(len(bare), 'pod')} without a controller."
+
+
+def _title(stuck: Outcome) -> str:
+    """Names a pod that would find no device, or all the equal pods that could be in its place."""
+    if stuck.equal_pods is None:
+        return workloads.title(stuck.workload)
+    equal = stuck.equal_pods
+    return f"{equal.losers} would not run: pods {listed(equal.names, _LISTED)}"

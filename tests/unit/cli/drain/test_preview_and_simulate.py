@@ -79,6 +79,8 @@ def previewed(lab, arguments):
             section = "luck" if "only with luck" in line else "stuck"
         elif named := re.fullmatch(r"  pod default/(\S+)", line):
             fates[named[1]] = section
+        elif re.match(r"  (any|up to) \d+ of these", line):
+            fates |= dict.fromkeys(re.findall(r"default/([\w-]+)", line), "luck")
     return fates
 
 
@@ -89,6 +91,9 @@ def simulated(lab, names):
         fates[item["name"]] = "runs" if item["fitting"] else "stuck"
         if item["dependsOnLuck"]:
             fates[item["name"]] = "luck"
+    for line in lab.dra(f"simulate {flags}").out.splitlines():
+        if equal := re.match(r"pods (.*) lose their places", line):
+            fates |= dict.fromkeys(re.findall(r"default/([\w-]+)", equal[1]), "luck")
     return fates
 
 
@@ -162,6 +167,17 @@ def test_both_find_the_same_pods_in_random_clusters(lab, seed):
         fates = previewed(lab, " ".join(lost))
         assert fates
         assert fates == simulated(lab, lost)
+
+
+def test_a_preview_that_evicts_no_pod_simulates_nothing(lab, monkeypatch):
+    simulated_drains = []
+    monkeypatch.setattr(
+        forecast, "lines", lambda _, devices: simulated_drains.append(devices) or ()
+    )
+    add_node(lab, "n1", builders.device("idle"), builders.device("used"))
+    add_pod(lab, "user", "any", "n1/used")
+    lab.run("drain idle --dry-run=client", "drain used --dry-run=client")
+    assert simulated_drains == [{DeviceId(DRIVER, "n1", "used")}]
 
 
 def test_equal_pods_need_no_further_runs():
