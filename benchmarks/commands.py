@@ -33,7 +33,7 @@ from dra_testing.objects import builders, small_clusters, waiting_workloads  # n
 from dra_testing.programs import earlier_release, process_figures  # noqa: E402
 from testcluster.progress import Progress  # noqa: E402
 
-CLUSTERS = "100 100-mig 100-mig-real 1000 1000-mig"
+CLUSTERS = "100 100-mig 100-mig-real 1000 1000-mig 100-quotas 1000-quotas"
 DRA = earlier_release.program(ROOT, "dra_cli")
 #: kubectl keeps all objects, in over 10 MiB for each node with MIG.
 KUBECTL_NODES = 300
@@ -106,6 +106,9 @@ class Run(NamedTuple):
 
 def cases(served: Served) -> Iterator[Case]:
     size = served.size
+    if size.has_quotas:
+        yield from quota_cases(size)
+        return
     used = f" {size.nodes * USED_CARDS} used"
     too_few = "no node has more than 2 available"
     yield Case("devices", used, ("ResourceSlice", "ResourceClaim", "Pod"))
@@ -128,6 +131,12 @@ def cases(served: Served) -> Iterator[Case]:
         yield Case(f"devices --html map.html -f {SNAPSHOT}", "", [SNAPSHOT])
         for name in RULES:
             yield Case(f"simulate -f {name}.json -f {SNAPSHOT}", "8 of 8", [SNAPSHOT])
+
+
+def quota_cases(size: gpu_cluster.Size) -> Iterator[Case]:
+    yield Case("explain -A", f"{size.waiting_pods} pods wait for devices")
+    yield Case("drain node-0/gpu-7 --dry-run=client", "with 0 pods", ("ResourceSlice",))
+    yield Case("drain --node node-0 --dry-run=client", f"All {USED_CARDS} evicted pods would find")
 
 
 def measure(words: Sequence[str], folder: Path, rounds: int) -> Run:
@@ -272,7 +281,7 @@ def best_of_rounds(
             runs[case.arguments] = min(run, runs.get(case.arguments, run))
         for name, parsing in parse_all(served):
             parsed[name] = min(parsing, parsed.get(name, parsing))
-    return {source: min(found) for source, found in starts.items()}, runs, parsed
+    return {source: min(found) for source, found in starts.items() if found}, runs, parsed
 
 
 def rows(

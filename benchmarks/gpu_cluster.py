@@ -1,7 +1,8 @@
 """The objects of a GPU cluster, as large as real ones.
 
 A node has 8 GPUs, 50 images and 30 pods with managedFields. Six of the pods use a card each; with
-dynamic MIG, three of those use half of one. Jobs of many teams wait for 4 or 8 cards.
+dynamic MIG, three of those use half of one. Jobs of many teams wait for 4 or 8 cards. With quotas,
+there is a tenant for every two nodes, whose quota refuses the claims of two pods.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ EVENTS_PER_NODE = 200
 HOSTNAME = "kubernetes.io/hostname"
 _DAEMONS = 8
 _TEAMS = 30
+_REFUSED_PODS = 2
 _MIG_CLASS = "mig.nvidia.com"
 _TIME = "2026-01-05T10:00:00Z"
 _DRA = "resource.k8s.io/v1"
@@ -31,6 +33,7 @@ KINDS = {
     "ServiceAccount": ("v1", "serviceaccounts"),
     "DeviceClass": (_DRA, "deviceclasses"),
     "ResourceClaimTemplate": (_DRA, "resourceclaimtemplates"),
+    "ResourceQuota": ("v1", "resourcequotas"),
     "Node": ("v1", "nodes"),
     "ResourceSlice": (_DRA, "resourceslices"),
     "Pod": ("v1", "pods"),
@@ -60,13 +63,23 @@ class Size:
     nodes: int
     dynamic_mig: bool
     has_events: bool = False
+    has_quotas: bool = False
+
+    @property
+    def tenants(self) -> int:
+        return self.nodes // 2 if self.has_quotas else 0
+
+    @property
+    def waiting_pods(self) -> int:
+        return WAITING_JOBS + self.tenants * _REFUSED_PODS
 
     @property
     def devices(self) -> int:
         return self.nodes * CARDS * (26 if self.dynamic_mig else 1)
 
     def __str__(self) -> str:
-        return f"{self.nodes:,} nodes, {'dynamic MIG' if self.dynamic_mig else 'whole GPUs'}"
+        text = f"{self.nodes:,} nodes, {'dynamic MIG' if self.dynamic_mig else 'whole GPUs'}"
+        return f"{text}, {self.tenants} quotas" if self.has_quotas else text
 
 
 def path_of(kind: str, namespace: str = "") -> str:
@@ -107,6 +120,31 @@ def _objects(size: Size) -> Iterator[JSON]:
         pod = _pod("Job", f"queued-{number}", f"queued-{number}", _team(number))
         claim = _add_claim(pod, "gpus-8" if number % 3 else "gpus-4")
         yield from (pod, claim)
+    for number in range(size.tenants):
+        yield from _tenant(f"tenant-{number}")
+
+
+def _tenant(namespace: str) -> Iterator[JSON]:
+    """A namespace whose quota allows no device."""
+    resource = f"{DRIVER}.deviceclass.resource.k8s.io/devices"
+    none = {resource: "0"}
+    yield _object("Namespace", namespace)
+    yield _object("ResourceClaimTemplate", "gpus-1", namespace, spec={"spec": claim_spec("gpus-1")})
+    status = {"hard": none, "used": none}
+    yield _object("ResourceQuota", "gpus", namespace, spec={"hard": none}, status=status)
+    amounts = f"requested: {resource}=1, used: {resource}=0, limited: {resource}=0"
+    for name in (f"refused-{number}" for number in range(_REFUSED_PODS)):
+        pod = _pod("Job", name, name, namespace)
+        _add_claim(pod, "gpus-1")
+        del pod["status"]["resourceClaimStatuses"]
+        yield pod
+        about = {"kind": "Pod", "namespace": namespace, "name": name}
+        yield _object("Event", name, namespace, involvedObject=about) | {
+            "type": "Warning",
+            "reason": "FailedResourceClaimCreation",
+            "message": f"exceeded quota: gpus, {amounts}",
+            "lastTimestamp": _TIME,
+        }
 
 
 def _workloads(node: int, size: Size) -> Iterator[JSON]:

@@ -29,7 +29,7 @@ from testcluster.record import Options
 
 #: The kinds that make up nearly all bytes.
 LARGE_KINDS = ("ResourceSlice", "ResourceClaim", "Pod", "Node")
-_CLUSTER = re.compile(r"(?P<nodes>[1-9][0-9]*)(?P<mig>-mig)?(?P<real>-real)?")
+_CLUSTER = re.compile(r"(?P<nodes>[1-9][0-9]*)(?P<mig>-mig)?((?P<real>-real)|(?P<quotas>-quotas))?")
 
 
 class Parsing(NamedTuple):
@@ -84,7 +84,8 @@ def chosen(default: str) -> list[str]:
     names = (os.environ.get("CLUSTERS") or default).replace(",", " ").split()
     for name in names:
         if not _CLUSTER.fullmatch(name):
-            raise SystemExit(f"CLUSTERS: {name!r} is not NODES[-mig][-real], such as 100-mig")
+            form = "NODES[-mig][-real|-quotas]"
+            raise SystemExit(f"CLUSTERS: {name!r} is not {form}, such as 100-mig")
     return names
 
 
@@ -92,7 +93,7 @@ def chosen(default: str) -> list[str]:
 def serve(name: str, progress: Progress, *, has_events: bool = False) -> Iterator[Served]:
     match = _CLUSTER.fullmatch(name)
     assert match
-    size = Size(int(match["nodes"]), dynamic_mig=bool(match["mig"]), has_events=has_events)
+    size = Size(int(match["nodes"]), bool(match["mig"]), has_events, bool(match["quotas"]))
     progress.say(f"making {size} …")
     with tempfile.TemporaryDirectory() as folder:
         if match["real"]:
