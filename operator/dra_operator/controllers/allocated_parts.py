@@ -30,7 +30,7 @@ _POOLS_DECODED: Final = 32
 
 class _Measured(NamedTuple):
     results: Sequence[AllocationResult]
-    #: One for each result.
+    #: One for each result, or only one if all are the same, as for the partitions of one card.
     parts: Sequence[Part]
 
 
@@ -58,7 +58,11 @@ class AllocatedParts:
     def of(self, claim: ClaimInUse) -> Sequence[Part] | None:
         """Returns the part of each of the claim's results, or None if it is not measured yet."""
         measured = self._measured.get(claim.uid)
-        return measured.parts if measured and measured.results == claim.results else None
+        if measured is None or measured.results != claim.results:
+            return None
+        if len(measured.parts) == 1:
+            return [measured.parts[0]] * len(claim.results)
+        return measured.parts
 
     def _changed(self, change: Change) -> None:
         changed = change.item or change.before
@@ -130,6 +134,8 @@ class AllocatedParts:
             if parts[index] is UNKNOWN:
                 layout = layouts.get((result.driver, result.pool), {})
                 parts[index] = layout.get(result.device, UNKNOWN)
+        if all(part is parts[0] for part in parts):
+            del parts[1:]
         return _Measured(claim.results, tuple(parts))
 
     def _layout(self, pool: StoredPool) -> Mapping[str, Part]:

@@ -13,7 +13,6 @@ from typing import Final
 from dra_core.cluster import card_shares
 from dra_core.cluster.card_shares import Part
 from dra_core.model.claims import AllocationResult
-from dra_core.model.devices import DeviceId
 from dra_core.model.reduced import ClaimInUse
 from dra_operator.cache.store import Store
 from dra_operator.controllers.allocated_parts import NAME, AllocatedParts
@@ -24,6 +23,9 @@ from dra_operator.process.metrics import Metrics
 SERIES_MAX: Final = 25_000
 #: Seconds for which a scrape, and one round in the background, may measure new allocations.
 _MEASURING: Final = 0.3
+
+#: A claim, and the part of each of its results.
+_Measured = tuple[ClaimInUse, Sequence[Part]]
 
 
 def setup(manager: Manager) -> None:
@@ -47,39 +49,57 @@ def export(store: Store, metrics: Metrics, is_leading: Callable[[], bool]) -> Al
                 claims = cluster.newest_claims()
         counts: Counter[str] = Counter()
         for claim in claims:
-            counts[claim.namespace] += len(_devices(claim))
+            counts[claim.namespace] += _series_count(claim)
         # The largest namespaces come last, so that no tenant can push the others over the limit.
         claims.sort(key=lambda claim: (counts[claim.namespace], claim.namespace, claim.name))
-        shares = card_shares.used(_uses(claims, parts))
-        metrics.allocations_omitted.set(counts.total() - min(len(shares), SERIES_MAX))
-        return islice(shares.items(), SERIES_MAX)
+        measured = list(_measured(claims, parts))
+        available = sum(_series_count(claim) for claim, _ in measured)
+        metrics.allocations_omitted.set(counts.total() - min(available, SERIES_MAX))
+        return islice(_series(measured), SERIES_MAX)
 
     metrics.allocations = series
     return parts
 
 
-def _uses(
-    claims: Sequence[ClaimInUse], parts: AllocatedParts
-) -> Iterator[tuple[tuple[str, ...], AllocationResult, Part]]:
-    """Yields each result with the labels of its series, until there are enough series."""
+def _measured(claims: Sequence[ClaimInUse], parts: AllocatedParts) -> Iterator[_Measured]:
+    """Yields the claims that have been measured, until there are enough series."""
     count = 0
     for claim in claims:
         claim_parts = parts.of(claim)
         if claim_parts is None:
             continue
-        owner = claim.namespace, claim.name, _only_pod(claim)
-        for result, part in zip(claim.results, claim_parts, strict=True):
-            labels = result.driver, result.pool, result.device, part.card, part.model, *owner
-            yield labels, result, part
-        count += len(_devices(claim))
+        yield claim, claim_parts
+        count += _series_count(claim)
         if count >= SERIES_MAX:
             return
 
 
-def _devices(claim: ClaimInUse) -> list[DeviceId]:
-    """Returns the devices that the claim uses. It can have several shares of one."""
-    used = (result.device_id for result in claim.results if not result.admin_access)
-    return list(dict.fromkeys(used))
+def _series(measured: Sequence[_Measured]) -> Iterator[tuple[tuple[str, ...], float]]:
+    """Yields labels and values. Only shares depend on other claims, so only they are held."""
+    uses = (use for claim, parts in measured if _has_shares(claim) for use in _uses(claim, parts))
+    shared = card_shares.used(uses)
+    for claim, parts in measured:
+        for labels, share in card_shares.used(_uses(claim, parts)).items():
+            yield labels, shared.get(labels, share)
+
+
+def _has_shares(claim: ClaimInUse) -> bool:
+    return any(result.share_id for result in claim.results)
+
+
+def _uses(
+    claim: ClaimInUse, parts: Sequence[Part]
+) -> Iterator[tuple[tuple[str, ...], AllocationResult, Part]]:
+    """Yields each result with the labels of its series."""
+    owner = claim.namespace, claim.name, _only_pod(claim)
+    for result, part in zip(claim.results, parts, strict=True):
+        labels = result.driver, result.pool, result.device, part.card, part.model, *owner
+        yield labels, result, part
+
+
+def _series_count(claim: ClaimInUse) -> int:
+    """Counts the devices that the claim uses. It can have several shares of one."""
+    return len({(r.driver, r.pool, r.device) for r in claim.results if not r.admin_access})
 
 
 def _only_pod(claim: ClaimInUse) -> str:

@@ -8,7 +8,8 @@ import json
 import socket
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+import zlib
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Final
@@ -39,7 +40,7 @@ class CheckResult:
 
 Check = Callable[[], Sequence[CheckResult]]
 #: Returns a response: a text or, if that is large, its encoded pieces.
-Page = Callable[[], str | Sequence[bytes]]
+Page = Callable[[], str | Iterable[bytes]]
 
 
 class ProbeServer:
@@ -161,12 +162,18 @@ class _Handler(BaseHTTPRequestHandler):
     def _answer(self, status: int, body: object) -> None:
         self._send(status, [(json.dumps(body, indent=2) + "\n").encode()], "application/json")
 
-    def _send(self, status: int, chunks: Sequence[bytes], kind: str) -> None:
+    def _send(self, status: int, chunks: Iterable[bytes], kind: str) -> None:
+        # The length comes first, and a page can have megabytes, so it waits in compressed form.
+        length = 0
+        packed = []
+        for chunk in chunks:
+            length += len(chunk)
+            packed.append(zlib.compress(chunk, level=1))
         self.send_response(status)
         self.send_header("Content-Type", kind)
-        self.send_header("Content-Length", str(sum(map(len, chunks))))
+        self.send_header("Content-Length", str(length))
         self.end_headers()
-        self.wfile.writelines(chunks)
+        self.wfile.writelines(map(zlib.decompress, packed))
 
     def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - its names
         """Log nothing. The base class would write each request to standard error."""
