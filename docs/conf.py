@@ -1,7 +1,7 @@
 """Settings of Sphinx for ``make docs``.
 
 The pages are plain Markdown for reading in the repository. The site gets its navigation from the
-``README.md`` of each folder, and keeps the paths of the repository, so all links stay the same.
+indexes, and keeps the paths of the repository, so all links stay the same.
 """
 
 import re
@@ -62,9 +62,9 @@ def adapt(_, name, source):
     if name == root_doc:
         for section in (ROOT / "docs" / "README.md").read_text().split("\n## ")[1:]:
             text += toctree(section.partition("\n")[0], section, "docs/")
-    elif re.fullmatch(r"docs/\w+/README", name):
+    elif name in ("docs/reference/README", "docs/adr/README"):
         text += toctree("", text, "")
-    elif name == "docs/README" or not name.startswith("docs/"):
+    elif name.endswith("/README") or not name.startswith("docs/"):
         text = f"---\norphan: true\n---\n{text}"
     source[0] = text
 

@@ -60,7 +60,7 @@ def run_pod_with_extended_resource(cluster):
 
 
 def test_repairs_and_extended_resources_work_with_the_exemptions(cluster):
-    text = advice.section("start/install.md", "Network and admission policies")
+    text = advice.section("start/install-variants.md", "Network and admission policies")
     exemptions = yaml.safe_load(re.search(r"(?s)```yaml\n(.*?)```", text)[1])
     operator = {"replicas": 1, "repair": {"enabled": True}}
     helm.install(cluster, "--wait", driver={"profile": "gpu"}, operator=operator)

@@ -184,7 +184,7 @@ def _profiles() -> str:
 def _metrics() -> str:
     intro = (
         "Driver and operator serve these at `/metrics` of their `--http-address`. "
-        "[Monitoring](../operate/monitoring.md) says which ones to watch."
+        "[The manual](../operate/metrics.md) says which ones to watch."
     )
     parts = [intro]
     for program in surface.PROGRAMS:

@@ -148,7 +148,9 @@ def test_cards_that_drop_out_stay_tainted_until_the_command_of_the_manual_clears
     node.mood.write_text("silent")
     node.start(recovery=0.1)
     node.wait_for_health("Unknown", "does not report")
-    command = advice.scripts("build/health.md", "Clear a taint")[0].partition(" -- dra ")[2]
+    command = advice.scripts("operate/troubleshooting.md", "A sound device stays tainted")[
+        0
+    ].partition(" -- dra ")[2]
     command = command.replace("/var/lib/kubelet/plugins/DRIVER", str(node.faults.parent))
     arguments = command.replace("POOL/DEVICE", f"{NODE}/gpu-1").split()
 

@@ -22,7 +22,7 @@ from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.slow
 
-PAGE = advice.section("operate/monitoring.md", "Who had which device")
+PAGE = advice.section("operate/metrics.md", "Who had which device")
 WHO, HOURS = re.findall(r"(?s)```text\n(.*?)```", PAGE)
 MINUTES = 300
 MEMORY = {"memory": {"value": "40Gi"}}

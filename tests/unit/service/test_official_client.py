@@ -78,7 +78,7 @@ def server_with_old_ca(tmp_path, monkeypatch):
 
 @pytest.mark.slow
 def test_the_manuals_client_accepts_an_old_ca_and_no_other(server_with_old_ca, tmp_path):
-    page = (REPOSITORY / "docs/build/kopf.md").read_text()
+    page = (REPOSITORY / "docs/build/kopf-advanced.md").read_text()
     documented = {}
     exec(re.search(r"(?s)```python\n(import ssl\n.*?)```", page)[1], documented)  # noqa: S102
 

@@ -14,7 +14,7 @@ from testcluster import fixtures
 from testcluster.polling import wait_for
 from testcluster.repository import REPOSITORY
 
-PAGE = (REPOSITORY / "docs/build/kopf.md").read_text()
+PAGE = (REPOSITORY / "docs/build/kopf-advanced.md").read_text()
 README = (REPOSITORY / "README.md").read_text()
 HANDLER = re.search(r"```python\n(# my_handlers.py\n.*?)```", README, re.DOTALL)[1]
 LEASE = f"/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases/dragoman-operator"
