@@ -10,9 +10,11 @@ import pytest
 from dra_core.errors import StorageError
 from dra_driver import api
 from dra_driver.claims import checkpoint_directory, node_hardware
+from dra_driver.claims.claim_states import ClaimStates
+from dra_driver.claims.inspection import Inspection
 from dra_driver.claims.orphans import OrphanPolicy
 from dra_driver.linux.files import TEMPORARY_SUFFIX
-from dra_testing.driver.claims_in_memory import POOL, TICK, result, until
+from dra_testing.driver.claims_in_memory import DRIVER, POOL, TICK, result, until
 
 #: Only a damaged file that is named after a UUID counts as that of a claim.
 UID = str(uuid.UUID(int=1))
@@ -544,3 +546,19 @@ def test_a_deleted_claim_keeps_its_device_if_only_the_published_devices_are_left
 
     until(lambda: set(driver.reasons) == {"ClaimOrphaned"})
     assert driver.holders() == {UID}
+
+
+def test_a_claim_that_was_just_forgotten_has_a_checkpoint_during_its_next_prepare(driver):
+    folders = driver.folder / "plugin", driver.folder / "cdi"
+    driver.start(recovers=False)  # it has not yet noticed that the files are gone
+    assert driver.prepare(UID, "gpu-0") == ""
+    Inspection(DRIVER, *folders).forget(UID)
+
+    driver.vendor.hold(f"prepare {UID}")
+    call = driver.begin("prepare", UID)
+    driver.wait_for_call(f"prepare {UID}", times=2)
+    claims = ClaimStates(DRIVER, *folders, "first").all()
+    driver.vendor.release()
+
+    assert call.error() == ""
+    assert {uid: state.is_in_use for uid, state in claims.items()} == {UID: False}
