@@ -5,6 +5,7 @@ import shutil
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 from unittest import mock
 
@@ -206,6 +207,19 @@ def test_a_monitored_card_stays_published_but_takes_no_tenant(kernel: Kernel, no
         prepared(node, NIC_NAME)
     node.unprepare(monitor)
     assert NIC_NAME not in node.devices()
+
+
+def test_the_scan_at_the_end_of_a_monitor_withdraws_its_card(kernel: Kernel, node: Node) -> None:
+    monitor = node.claim(NIC_NAME, admin_access=True)
+    node.prepare(monitor)
+    bring_up(kernel)
+    scanned: list[str] = []
+    # On a node, the scan can begin before the framework has deleted the claim's files.
+    node.driver.context = replace(
+        node.context, pools_changed=lambda: scanned.extend(node.devices())
+    )
+    node.unprepare(monitor)
+    assert scanned == [CARD_NAME]
 
 
 def test_a_monitored_card_is_reported_while_it_is_gone(kernel: Kernel, node: Node) -> None:
