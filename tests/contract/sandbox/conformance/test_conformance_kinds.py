@@ -79,6 +79,13 @@ def test_a_kind_with_too_few_devices_is_named(tmp_path):
     assert result.message.startswith("kinds of device: size-1, size-2; skipped for size-3, size-4")
 
 
+def test_a_kind_that_was_withdrawn_for_another_is_awaited(tmp_path):
+    with trial_of(drivers.WithdrawsTheOtherKind, tmp_path) as trial:
+        result = suite.run(trial, "prepare")
+    assert result.outcome == "failed"
+    assert result.message.startswith("with a device like vfio: prepare fails")
+
+
 def test_the_kinds_beyond_the_limit_are_named(tmp_path):
     with trial_of(drivers.ManySizes, tmp_path) as trial:
         result = suite.run(trial, "prepare")

@@ -2,6 +2,7 @@
 
 import contextlib
 import re
+import time
 from pathlib import Path
 
 from dra_driver import api
@@ -148,6 +149,30 @@ class ManySizes(Sound):
         sizes = [{"memory": api.Capacity.of(size)} for size in range(1, 11)]
         devices = [api.Device(f"size-{n}", capacity=size) for n, size in enumerate(sizes, 1)]
         return [api.Pool(self.context.node_name, devices)]
+
+
+class WithdrawsTheOtherKind(Sound):
+    """It has one card, which a claim gets as ``gpu`` or, if that worked, as ``vfio``."""
+
+    is_claimed = False
+
+    def pools(self):
+        time.sleep(0.3)
+        kinds = ["gpu"] if self.is_claimed else ["gpu", "vfio"]
+        devices = [api.Device(kind, {"type": kind}) for kind in kinds]
+        return [api.Pool(self.context.node_name, devices)]
+
+    def prepare(self, _claim, results):
+        if results[0].device == "vfio":
+            raise api.PreparationFailed("the card cannot be rebound")
+        self.is_claimed = True
+        self.context.pools_changed()
+        time.sleep(1.5)  # until the slice has changed
+        return edits(results)
+
+    def unprepare(self, _claim):
+        self.is_claimed = False
+        self.context.pools_changed()
 
 
 class NotesClaims(Sound):
