@@ -7,18 +7,16 @@ in any order, so whatever happens to one of them can happen to each.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from dra_core.allocation.placement.inter_pod_rules import labels_of, selected_keys
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.pending import not_modelled
 from dra_core.simulation.outcomes import EqualPods, Outcome, Wanted
-from dra_core.wire import JSON
 from dra_core.wire.pods import claim_names
 from dra_core.workloads import admission, workloads
 from dra_core.workloads.pod_claims import PodClaims, pod_claims
-from dra_core.workloads.replicas import allowed_by_quota
 from dra_core.workloads.tie_breaks import REVERSED
 
 #: The kinds whose pods are all alike. Those of others have their own nodes, volumes or roles.
@@ -47,10 +45,7 @@ def groups(items: Sequence[Wanted], cluster: ClusterSnapshot) -> list[list[int]]
         claims = pod_claims(pod, cluster, planned=True)
         if not claims.obstacles:
             by_key[_key(claims, users, selected)].append(position)
-    found = []
-    for positions in by_key.values():
-        found += _split_by_quota(positions, items, pods, cluster)
-    return [positions for positions in found if len(positions) > 1]
+    return [positions for positions in by_key.values() if len(positions) > 1]
 
 
 def _key(claims: PodClaims, users: Counter[tuple[str, str]], selected: set[str]) -> str:
@@ -73,37 +68,33 @@ def _key(claims: PodClaims, users: Counter[tuple[str, str]], selected: set[str])
     return repr((sorted(spec.items()), labels, scope, waiting, allocated, reach))
 
 
-def _split_by_quota(
-    positions: Sequence[int],
-    items: Sequence[Wanted],
-    pods: dict[int, JSON],
-    cluster: ClusterSnapshot,
-) -> list[list[int]]:
-    """Sets apart each namespace whose quota is too small, since that harms no other's pods."""
-    by_namespace = defaultdict(list)
-    for position in positions:
-        by_namespace[namespace_of(pods[position])].append(position)
-    if len(by_namespace) == 1:
-        return [list(positions)]
-    limited = []
-    unlimited = []
-    for members in by_namespace.values():
-        wanted = sum(workloads.wanted(items[position].workload, cluster) for position in members)
-        if allowed_by_quota(pods[members[0]], wanted, cluster) < wanted:
-            limited.append(members)
-        else:
-            unlimited += members
-    return [*limited, sorted(unlimited)]
-
-
 def share_risks(
-    positions: Sequence[int], outcomes: Sequence[Outcome], others: Iterable[Sequence[Outcome]]
+    positions: Sequence[int], outcomes: Sequence[Outcome], others: Collection[Sequence[Outcome]]
 ) -> None:
     """Lets each outcome of a group depend on luck if any of them fails or may fail.
 
     ``others`` has the outcomes of the runs with other tie-breaks.
     """
-    positions = [position for position in positions if _competes(outcomes[position])]
+    competing = [position for position in positions if _competes(outcomes[position])]
+    for group in _split_by_quota(competing, [outcomes, *others]):
+        if len(group) > 1:
+            _share_risks(group, outcomes, others)
+
+
+def _split_by_quota(positions: Sequence[int], runs: Sequence[Sequence[Outcome]]) -> list[list[int]]:
+    """Sets apart each namespace whose quota refused a pod, since that harms no other's pods."""
+    refused = (run[p] for run in runs for p in positions if run[p].lacks_quota)
+    limited = {namespace_of(outcome.workload) for outcome in refused}
+    by_scope = defaultdict(list)
+    for position in positions:
+        namespace = namespace_of(runs[0][position].workload)
+        by_scope[namespace if namespace in limited else None].append(position)
+    return list(by_scope.values())
+
+
+def _share_risks(
+    positions: Sequence[int], outcomes: Sequence[Outcome], others: Collection[Sequence[Outcome]]
+) -> None:
     members = [outcomes[position] for position in positions]
     winners = [member for member in members if member.runs]
     may_wait = any(not member.fits or member.depends_on_luck for member in members)

@@ -65,11 +65,11 @@ def in_own_namespace(number, claim, pod):
     claim["metadata"]["namespace"] = pod["metadata"]["namespace"] = f"team-{number}"
 
 
-def in_namespaces():
+def in_namespaces(free=3):
     templates = [builders.template("gpu", builders.request("gpu")) for _ in range(4)]
     for number, item in enumerate(templates):
         item["metadata"]["namespace"] = f"team-{number}"
-    return [*displaced(in_own_namespace), *templates]
+    return [*displaced(in_own_namespace, free), *templates]
 
 
 EQUAL = {
@@ -112,6 +112,29 @@ def test_the_quota_of_one_namespace_is_no_risk_for_another():
     hard = {f"{GPU}.deviceclass.resource.k8s.io/devices": "0"}
     quota = builders.resource("ResourceQuota", "q", {"hard": hard}, "v1", namespace="team-0")
     assert promised([*in_namespaces(), quota], "--without=old") == ["p1", "p2", "p3"]
+
+
+def with_quota_for_one():
+    hard = {f"{GPU}.deviceclass.resource.k8s.io/devices": "1"}
+    quota = builders.resource("ResourceQuota", "q", {"hard": hard}, "v1", namespace="team-0")
+    return [*in_namespaces(free=8), quota]
+
+
+def test_nor_is_a_quota_that_an_unlike_pod_fills():
+    spec = pod_spec(resources={"requests": {"cpu": "1m"}})
+    items = [*with_quota_for_one(), builders.pod("unlike", spec, namespace="team-0")]
+    assert promised(items, "--without=old") == ["p1", "p2", "p3"]
+
+
+def test_nor_is_a_quota_that_a_waiting_pod_takes_in_a_drain():
+    pending = {"phase": "Pending"}
+    waiting = builders.pod("waiting", pod_spec(), namespace="team-0", uid="w", status=pending)
+    snapshot = ClusterSnapshot(whole=True)
+    snapshot.add([*with_quota_for_one(), waiting])
+    devices = {DeviceId(GPU, "old", f"gpu-{number}") for number in range(5)}
+    text = "\n".join(forecast.lines(snapshot, devices))
+    assert text.startswith("1 of 4 evicted pods would find no device:\n  pod team-0/p0\n")
+    assert "team-1" not in text
 
 
 @pytest.mark.parametrize("kind", ["Pod", "Deployment"])
