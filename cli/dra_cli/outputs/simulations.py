@@ -32,8 +32,9 @@ def lines(outcomes: Sequence[Outcome], doubt: Finding | None = None) -> Iterator
         cause = _cause(outcome) or _why_no_replicas(outcome)
         caveats = outcome.caveats
         if outcome.equal_pods:
-            verdict = _equal_pods_verdict(outcome, outcome.equal_pods, cause)
-            caveats = _caveats_of(outcome.equal_pods, outcomes)
+            members = [other for other in outcomes if other.equal_pods is outcome.equal_pods]
+            verdict = _equal_pods_verdict(members, outcome.equal_pods, cause)
+            caveats = _caveats_of(members)
         else:
             verdict = f"{workloads.title(outcome.workload)}{_verdict(outcome, cause)}"
         yield " ".join(f"{verdict}{end}".split())
@@ -52,21 +53,22 @@ def lines(outcomes: Sequence[Outcome], doubt: Finding | None = None) -> Iterator
                 yield f"  and {len(outcome.placed) - _LISTED} more; -o json lists them"
 
 
-def _equal_pods_verdict(loser: Outcome, equal: EqualPods, cause: str) -> str:
+def _equal_pods_verdict(members: Sequence[Outcome], equal: EqualPods, cause: str) -> str:
     """Returns the one line that stands for all the pods."""
     state = "are equal"
-    if loser.displaced and is_recreated(loser.workload):
+    are_displaced = all(member.displaced for member in members)
+    if are_displaced and is_recreated(members[0].workload):
         state = "lose their places, are recreated"
-    elif loser.displaced:
+    elif are_displaced:
         state = "lose their places, have no controller, are copied"
     why = f": {cause}" if cause else ""
     return f"pods {listed(equal.names, _LISTED)} {state}, and {equal.losers} would not run{why}"
 
 
-def _caveats_of(equal: EqualPods, outcomes: Sequence[Outcome]) -> list[Finding]:
+def _caveats_of(members: Sequence[Outcome]) -> list[Finding]:
     """Returns the caveats of all the pods, except those on chance, which their verdict includes."""
     chance = {tie_breaks.topic for tie_breaks in OTHERS}
-    caveats = (c for outcome in outcomes if outcome.equal_pods is equal for c in outcome.caveats)
+    caveats = (caveat for member in members for caveat in member.caveats)
     return list({c.text: c for c in caveats if c.facts.get("topic") not in chance}.values())
 
 

@@ -108,6 +108,12 @@ def test_an_unlike_pod_beside_them_keeps_its_promise():
     assert f"pods {NAMES} lose their places" in simulate(items, "--without=old").out
 
 
+def test_a_new_pod_among_displaced_ones_is_not_said_to_lose_its_place():
+    items = [*displaced(), builders.pod("fresh", pod_spec(), namespace="ml")]
+    text = simulate(items, "--without=old").out
+    assert f"pods {NAMES}, ml/fresh are equal, and any 2 of these 5 would not run" in text
+
+
 def test_the_quota_of_one_namespace_is_no_risk_for_another():
     hard = {f"{GPU}.deviceclass.resource.k8s.io/devices": "0"}
     quota = builders.resource("ResourceQuota", "q", {"hard": hard}, "v1", namespace="team-0")
