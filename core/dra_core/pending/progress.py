@@ -187,6 +187,8 @@ def _obstacles(claims: PodClaims, cluster: ClusterSnapshot, *, exists: bool) -> 
     room = claims.quota_room(cluster, exists=exists)
     if room:
         allowed, refusal = room
+        if not allowed and exists and not claims.made:
+            return [refusal, *_node_refusals(claims, cluster)]
         if not allowed:
             return [refusal]
     if partial_view.lacks_devices(cluster):
@@ -229,6 +231,15 @@ def _explain_deleted(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
     facts = {"overdue": True, "drivers": sorted(terminating.drivers(pod, cluster))}
     details = (deleted, *failures) if deleted.code is Code.POD_EVICTED else failures
     return Finding(deleted.code, f"{name} {terminating.describe(pod, cluster)}", facts, details)
+
+
+def _node_refusals(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
+    """Yields why no node takes the pod, whatever its devices.
+
+    The scheduler creates the claim for an extended resource only once it has found a node.
+    """
+    if cluster.nodes() and not claims.context(cluster, anywhere=True).nodes:
+        yield from _explain_placement(claims, cluster)
 
 
 def _explain_placement(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:

@@ -78,6 +78,15 @@ def test_a_quota_refuses_the_claim_for_an_extended_resource(tmp_path):
     assert f"ResourceQuota q allows 0 of {GPUS}" in dra("explain", "ml/p", "-f", file).out
 
 
+def test_that_quota_does_not_hide_that_no_node_takes_the_pod(tmp_path):
+    limits = {"limits": {f"deviceclass.resource.kubernetes.io/{GPU}": "1"}}
+    spec = pod_spec(resources=limits, resourceClaims=[]) | {"nodeSelector": {"absent": "label"}}
+    file = write(tmp_path / "c", *CLUSTER, quota({GPUS: "0"}, {GPUS: "0"}), pod("p", spec))
+    text = dra("explain", "ml/p", "-f", file).out
+    assert f"ResourceQuota q allows 0 of {GPUS}" in text
+    assert "no node has the label absent" in text
+
+
 def refused_in_namespaces(count):
     """As many nodes as namespaces, each of which has a full quota and a refused pod."""
     snapshot = ClusterSnapshot(whole=True)
