@@ -65,6 +65,7 @@ class Node(EvictionHarness):
 
     def __init__(self, cluster, folder):
         super().__init__(cluster, folder)
+        self.node = self.name
         self.cards = [Card(self.name, number, number) for number in range(4)]
         self._process = contextlib.ExitStack()
         self._is_over = threading.Event()

@@ -106,6 +106,8 @@ class EvictionHarness(ApiNamespace):
     """Creates pods, claims, taint rules and slices, in a new namespace and a new pool."""
 
     def __init__(self, cluster: Cluster, folder: Path) -> None:
+        #: The node of its pods and allocations.
+        self.node = NODE
         super().__init__(cluster.api, "evict-")
         self.cluster = cluster
         self.folder = folder
@@ -140,7 +142,7 @@ class EvictionHarness(ApiNamespace):
         result = builders.result(DRIVER, self.name, device)
         result["bindingConditions"] = ["example.com/Attached"]
         result["bindingFailureConditions"] = ["example.com/Failed"]
-        status = builders.allocated(result, node=NODE)
+        status = builders.allocated(result, node=self.node)
         status["allocation"]["allocationTimestamp"] = made["metadata"]["creationTimestamp"]
         self.cluster.api("PUT", f"{self._claims}/{name}/status", made | {"status": status})
 
@@ -157,7 +159,7 @@ class EvictionHarness(ApiNamespace):
         The claim controller reserves the claim for the pod. With ``extended`` the pod requests an
         extended resource: its claim is only in the status, and the harness reserves it.
         """
-        spec = pod_spec(claim) | {"nodeName": NODE, "terminationGracePeriodSeconds": grace}
+        spec = pod_spec(claim) | {"nodeName": self.node, "terminationGracePeriodSeconds": grace}
         if extended:
             spec["containers"][0]["resources"] = {"limits": {"example.com/x": "1"}}
             del spec["resourceClaims"]
