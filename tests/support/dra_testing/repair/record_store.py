@@ -72,7 +72,10 @@ class RecordStore:
     def write_device_repair_status(self, record, status):
         with self._request():
             check(status, schema_of("devicerepair")["status"])
-            if record.uuid not in ("", status.get("progress", {}).get("uuid", record.uuid)):
+            progress = status.get("progress", {})
+            # An approval covers its card's group, whose repair is named after the worst fault.
+            group = [item.get("uuid") for item in progress.get("holds", ())[1:]]
+            if record.uuid not in ("", progress.get("uuid", record.uuid), *group):
                 self.violations.append(f"{record.name} has changed its card")
             stored = self._changed_record(record)
             stored["status"] = copied(status)
