@@ -28,6 +28,7 @@ RELEASES = {
     "0.11.0": "b5ce384c",
     "0.12.0": "415275e2",
     "0.13.0": "061800f1",
+    "0.14.0": "8bd2ce7f",
 }
 FIRST = RELEASES["1037c30"]
 #: The release to which users can roll back.
