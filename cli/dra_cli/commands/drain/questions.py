@@ -42,5 +42,5 @@ def is_confirmed(
         terminal.notice("nothing was changed")
         return False
     if losses:
-        terminal.notice("nothing was changed; to accept the loss, add --yes")
+        terminal.notice("nothing was changed; to go ahead, add --yes")
     return not losses

@@ -229,7 +229,7 @@ def test_a_pod_runs_until_the_command_from_doctor_approves_its_card(node):
     assert not [item for item in findings if "dra drain" in item["fix"]]
 
     refused = node.dra(*command.split()[1:])
-    assert "to accept the loss, add --yes" in refused.err
+    assert "to go ahead, add --yes" in refused.err
     assert node.records() == []
     assert node.remaining() == {"on-gpu-0", "on-gpu-1"}
 

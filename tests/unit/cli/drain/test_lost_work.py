@@ -72,7 +72,7 @@ def test_a_script_needs_yes_to_lose_work(lab, command, loss):
     done = lab.dra(command)
     assert done.status == 1
     assert not has_begun(lab)
-    assert "default/work\ndra: nothing was changed; to accept the loss, add --yes" in done.err
+    assert "default/work\ndra: nothing was changed; to go ahead, add --yes" in done.err
     assert "neighbour" not in done.err
     lab.run(f"{command} --yes")
     assert has_begun(lab)
