@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from dra_core.wire import JSON
-from dra_core.wire.pods import POD_CLAIM_NAME
+from dra_core.wire.pods import EXTENDED_RESOURCE_CLAIM, POD_CLAIM_NAME
 
 #: Namespace and name.
 Key = tuple[str, str]
@@ -34,7 +34,10 @@ class ObjectIndex:
         return self._by_namespace[kind].get(namespace, {})
 
     def owned_claims(self, namespace: str, uid: str) -> dict[str, str]:
-        """Maps entries of a pod's ``spec.resourceClaims`` to the claims that were made for them."""
+        """Maps entries of a pod's ``spec.resourceClaims`` to the claims that were made for them.
+
+        The claim for its extended resources has the key ``EXTENDED_RESOURCE_CLAIM``.
+        """
         if self._by_owner is None:
             by_owner: defaultdict[Key, dict[str, str]] = defaultdict(dict)
             for (space, name), claim in self._objects.get(_CLAIM, {}).items():
@@ -74,7 +77,10 @@ class ObjectIndex:
 def _owners(claim: JSON | None) -> Iterator[tuple[str, str]]:
     """Yields the UID of the pod for which a claim was made, and the name of the pod's entry."""
     metadata = (claim or {}).get("metadata") or {}
-    entry = (metadata.get("annotations") or {}).get(POD_CLAIM_NAME)
+    annotations = metadata.get("annotations") or {}
+    entry = annotations.get(POD_CLAIM_NAME)
+    if annotations.get(EXTENDED_RESOURCE_CLAIM) == "true":
+        entry = EXTENDED_RESOURCE_CLAIM
     for owner in metadata.get("ownerReferences") or ():
         if entry and owner.get("kind") == "Pod" and owner.get("controller"):
             yield str(owner.get("uid")), str(entry)

@@ -365,6 +365,7 @@ def _shape(
             spec,
             labels,
             extended_status,
+            cluster.extended_claim_name(pod),
             claim_states,
             gates_of_dropped_fields,
             remark_keys,

@@ -12,6 +12,8 @@ from dra_core.wire.codec import JSON
 
 #: An annotation of a claim that was made from a template: its name in ``spec.resourceClaims``.
 POD_CLAIM_NAME: Final = "resource.kubernetes.io/pod-claim-name"
+#: The annotation of the claim that the scheduler has made for the extended resources of a pod.
+EXTENDED_RESOURCE_CLAIM: Final = "resource.kubernetes.io/extended-resource-claim"
 #: Reasons in the state of a container that the runtime could not create or start.
 _START_FAILURES: Final = (
     "CreateContainerError", "CreateContainerConfigError", "RunContainerError", "StartError",

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from dra_core.allocation.placement.extended_resources import ExtendedClaim
 from dra_core.allocation.reasons import Unschedulable
+from dra_core.wire.pods import EXTENDED_RESOURCE_CLAIM
 from dra_sandbox.client import JSON, STRATEGIC_PATCH, Informer
 from dra_sandbox.objects import claim_for
-
-_ANNOTATION: Final = "resource.kubernetes.io/extended-resource-claim"
 
 
 async def create_claim(pod: JSON, wanted: ExtendedClaim, pods: Informer, claims: Informer) -> JSON:
@@ -20,7 +17,8 @@ async def create_claim(pod: JSON, wanted: ExtendedClaim, pods: Informer, claims:
     uid, namespace = pod["metadata"]["uid"], pod["metadata"]["namespace"]
     made = (item for item in claims.objects.values() if _is_for(item, uid))
     prefix = f"{pod['metadata']['name']}-extended-resources-"
-    new = claim_for(pod, wanted.spec, generateName=prefix, annotations={_ANNOTATION: "true"})
+    annotations = {EXTENDED_RESOURCE_CLAIM: "true"}
+    new = claim_for(pod, wanted.spec, generateName=prefix, annotations=annotations)
     claim = next(made, None) or await claims.create(namespace, new)
     status = {"resourceClaimName": claim["metadata"]["name"], "requestMappings": wanted.mappings}
     patch = {"metadata": {"uid": uid}, "status": {"extendedResourceClaimStatus": status}}
@@ -35,4 +33,5 @@ async def create_claim(pod: JSON, wanted: ExtendedClaim, pods: Informer, claims:
 def _is_for(claim: JSON, pod_uid: str) -> bool:
     metadata = claim["metadata"]
     owners = metadata.get("ownerReferences") or []
-    return _ANNOTATION in (metadata.get("annotations") or {}) and owners[0]["uid"] == pod_uid
+    annotations = metadata.get("annotations") or {}
+    return EXTENDED_RESOURCE_CLAIM in annotations and owners[0]["uid"] == pod_uid

@@ -78,6 +78,19 @@ def test_a_quota_refuses_the_claim_for_an_extended_resource(tmp_path):
     assert f"ResourceQuota q allows 0 of {GPUS}" in dra("explain", "ml/p", "-f", file).out
 
 
+def test_the_claim_for_an_extended_resource_counts_once_before_the_status_names_it(tmp_path):
+    limits = {"limits": {f"deviceclass.resource.kubernetes.io/{GPU}": "1"}}
+    waiting = [pod(name, pod_spec(resources=limits, resourceClaims=[])) for name in "pq"]
+    owner = {"kind": "Pod", "name": "p", "uid": "p", "controller": True}
+    annotations = {"resource.kubernetes.io/extended-resource-claim": "true"}
+    metadata = {"namespace": "ml", "ownerReferences": [owner], "annotations": annotations}
+    own = stored(builders.claim("p-extended-resources-x", builders.request("gpu", GPU), **metadata))
+    file = write(tmp_path / "c", *CLUSTER, quota({GPUS: "1"}, {GPUS: "1"}), *waiting, own)
+    text = dra("explain", "-A", "-f", file).out
+    assert "pod ml/p is pending: ResourceQuota" not in text
+    assert "pod ml/q is pending: ResourceQuota" in text
+
+
 def test_that_quota_does_not_hide_that_no_node_takes_the_pod(tmp_path):
     limits = {"limits": {f"deviceclass.resource.kubernetes.io/{GPU}": "1"}}
     spec = pod_spec(resources=limits, resourceClaims=[]) | {"nodeSelector": {"absent": "label"}}
