@@ -26,7 +26,7 @@ from typing import Any
 
 import yaml
 
-VERSIONS = {38: "38.0-rc.0", 37: "37.2", 36: "36.3", 35: "35.12", 34: "34.4"}
+VERSIONS = {38: "38.0", 37: "37.2", 36: "36.3", 35: "35.12", 34: "34.4"}
 #: Go does not download a module that needs a newer Go.
 TOOLCHAIN = {"GOTOOLCHAIN": "go1.27.3+auto"}
 #: The versions that the sandbox can simulate.

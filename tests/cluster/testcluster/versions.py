@@ -81,7 +81,7 @@ class Version:
 
 DEFAULT = "1.37.2"
 #: Few tests use these, so they are built without optimization, which takes less time.
-OTHERS = ("1.34.4", "1.35.12", "1.38.0-rc.0")
+OTHERS = ("1.34.4", "1.35.12", "1.38.0")
 VERSIONS = {
     version.number: version
     for version in (
@@ -89,7 +89,7 @@ VERSIONS = {
         Version("1.35.12", "kube-1.35", COMPONENTS, _GATES_135),
         Version("1.36.3", "kube-1.36", COMPONENTS, _GATES_136),
         Version("1.37.2", "kube-1.37", (*COMPONENTS, "kubectl"), _GATES_137),
-        Version("1.38.0-rc.0", "kube-1.38", COMPONENTS, _GATES_138),
+        Version("1.38.0", "kube-1.38", COMPONENTS, _GATES_138),
     )
 }
 

@@ -56,7 +56,7 @@ GATES_OFF = {
         versions.OTHERS,
         "none,DRAAdminAccess=false,DRAPrioritizedList=false,DRAResourceClaimDeviceStatus=false",
     ),
-    "1.38.0-rc.0": "none,DRAConsumableCapacity=false,DRAFractionalCapacityRange=false,"
+    "1.38.0": "none,DRAConsumableCapacity=false,DRAFractionalCapacityRange=false,"
     "DRAListTypeAttributes=false,DRAOptionalNodeOperations=false",
     "1.37.2": "none,DRAConsumableCapacity=false,DRADeviceBindingConditions=false,"
     "DRADeviceTaints=false,DRADeviceTaintRules=false,DRAPartitionableDevices=false",

@@ -1,6 +1,6 @@
 """``perContainer`` overhead counts as in the scheduler of each version.
 
-The values for 1.38 follow ``buildNodeAllocatableDRAInfo`` in the source of v1.38.0-rc.0.
+The values for 1.38 follow ``buildNodeAllocatableDRAInfo`` in the source of v1.38.0.
 """
 
 import pytest

@@ -1,4 +1,4 @@
-"""Where CEL of Kubernetes 1.38 differs from 1.37. Expected values are those of 1.38.0-rc.0."""
+"""Where CEL of Kubernetes 1.38 differs from 1.37. Expected values are those of 1.38.0."""
 
 import pytest
 
