@@ -205,6 +205,19 @@ def test_a_secret_survives_only_where_verdicts_need_the_text(snapshot):
     assert set(re.findall(r"planted-([a-z-]+)-x", snapshot.read_text())) == SURVIVORS
 
 
+def test_a_claim_keeps_the_annotations_that_tie_it_to_its_pod(embedded_api, cluster, tmp_path):
+    ties = {
+        "from-template": {"resource.kubernetes.io/pod-claim-name": "gpu"},
+        "extended": {"resource.kubernetes.io/extended-resource-claim": "true"},
+    }
+    for name, annotations in ties.items():
+        create(embedded_api, builders.claim(name, builders.request("gpu"), annotations=annotations))
+    assert dra("snapshot", tmp_path / "cluster.json", cluster).status == 0
+    _, *items = json.loads((tmp_path / "cluster.json").read_text())["items"]
+    kept = {item["metadata"]["name"]: item["metadata"].get("annotations") for item in items}
+    assert {name: kept[name] for name in ties} == ties
+
+
 @pytest.mark.parametrize("command", ["explain waits", "devices", "doctor --min-age=0"])
 def test_a_snapshot_gives_the_verdicts_of_its_cluster(cluster, snapshot, command):
     live = dra(*command.split(), cluster)
