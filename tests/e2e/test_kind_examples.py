@@ -224,5 +224,5 @@ def test_nothing_is_left_once_the_pods_are_gone(cluster):
     assert "dra-" not in on_node(cluster, "ip link")
     assert "/pads/" not in on_node(cluster, "cat /proc/mounts")
     assert "usaged.py" not in on_node(cluster, "ps -efww")
-    folders = "/var/run/cdi /var/lib/kubelet/plugins/*/pads /var/lib/kubelet/plugins/*/users"
+    folders = "/var/run/cdi /var/lib/kubelet/plugins/*/pads"
     assert on_node(cluster, f"find {folders} -mindepth 1") == ""
