@@ -356,7 +356,7 @@ def test_a_failed_rollback_is_logged_as_text(node):
     with structlog.testing.capture_logs() as lines, pytest.raises(KeyError):
         node.prepare(node.claim("acme-0"))
     assert "exc_info" not in lines[0]  # structlog would draw it
-    assert "OSError: stuck" in lines[0]["exception"]
+    assert "OSError: stuck" in lines[0]["stack"]
 
 
 def test_callbacks_are_recorded_and_threads_do_not_start(node):
