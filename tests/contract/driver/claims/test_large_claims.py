@@ -193,7 +193,9 @@ def test_fifty_claims_at_the_limit_fit_into_the_memory_of_the_chart(node, build)
     driver = node.start("--orphan-interval=1")
     open_barriers_once_all_claims_wait(node, driver, barriers, calls_before)
     wait_for("all are recovered", lambda: node.completed(driver, "recover") >= 51, 180)
-    node.cluster.api("DELETE", f"{PATH}/c0")
+    # A check asks for only a few claims, so a single orphan could wait for many checks.
+    for claim in claims[::5]:
+        node.cluster.api("DELETE", f"{PATH}/{claim.name}")
     driver.wait_for("claim orphaned", timeout=600)
     assert process_figures.peak(driver.pid) < CHART_LIMIT_MIB
 
