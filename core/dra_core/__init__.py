@@ -4,4 +4,4 @@ This package does no I/O, reads no clock and writes no logs: callers pass data i
 results.
 """
 
-__version__ = "0.15.0"
+__version__ = "0.16.0"
