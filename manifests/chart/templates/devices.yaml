@@ -1,4 +1,4 @@
-{{- if .Values.driver.enabled }}
+{{- if or .Values.driver.enabled (include "dragoman.hasPart" (list . "publisher")) }}
 {{- include "dragoman.checkChoice" . }}
 {{- $driver := include "dragoman.driverName" . }}
 {{- if eq .Values.driver.profile "host" }}

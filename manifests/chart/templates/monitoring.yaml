@@ -1,15 +1,16 @@
 {{- $name := include "dragoman.fullname" . }}
 {{- $values := .Values.monitoring }}
-{{- range $part := list "driver" "operator" }}
-{{- if and $values.podMonitor.enabled (get $.Values $part).enabled }}
+{{- range $part := list "driver" "operator" "publisher" "attacher" }}
+{{- if and $values.podMonitor.enabled (include "dragoman.hasPart" (list $ $part)) }}
+{{- $workload := include "dragoman.partName" (list $ $part) }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
-{{ include "dragoman.metadata" (list $ (printf "%s-%s" $name $part) $values.podMonitor.labels) }}
+{{ include "dragoman.metadata" (list $ $workload $values.podMonitor.labels) }}
 spec:
   selector:
     matchLabels:
-      app.kubernetes.io/name: {{ $name }}-{{ $part }}
+      app.kubernetes.io/name: {{ $workload }}
   podMetricsEndpoints:
     - port: probes
       honorLabels: true

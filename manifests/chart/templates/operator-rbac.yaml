@@ -36,13 +36,7 @@ rules:
   - {apiGroups: [""], resources: [pods/status], verbs: [patch]}
   {{- end }}
   {{- with $values.attachers }}
-  - {apiGroups: [""], resources: [namespaces], resourceNames: [kube-system], verbs: [get]}
-  - {apiGroups: [resource.k8s.io], resources: [resourceclaims], verbs: [get]}
-  - {apiGroups: [resource.k8s.io], resources: [resourceclaims/status], verbs: [patch, update]}
-  - apiGroups: [resource.k8s.io]
-    resources: [resourceclaims/driver]
-    resourceNames: {{ keys . | sortAlpha | toJson }}
-    verbs: ["arbitrary-node:patch", "arbitrary-node:update"]
+  {{- include "dragoman.attaching.rules" (keys . | sortAlpha) | nindent 2 }}
   {{- end }}
   {{- if $values.handlers }}
   # kopf stores its progress in annotations, and sends what a handler returns to the status.
@@ -60,18 +54,10 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 {{ include "dragoman.clusterMetadata" (list . $name) }}
 {{ include "dragoman.binds" (list . "ClusterRole" $name $name) }}
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-{{ include "dragoman.metadata" (list . $name) }}
-rules:
-  - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
-  - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [dragoman-operator], verbs: [get, update]}
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-{{ include "dragoman.metadata" (list . $name) }}
-{{ include "dragoman.binds" (list . "Role" $name $name) }}
+{{- include "dragoman.lease" (list . $name "dragoman-operator") }}
+{{- range $driver, $_ := $values.attachers }}
+{{- include "dragoman.attaching.reservation" (list $ $driver "operator.attachers") }}
+{{- end }}
 {{- include "dragoman.objects" (list . (.Files.Get "files/device-viewer.yaml") nil) }}
 {{- /* The policies have the same names in every release, so Helm refuses a second operator. */}}
 {{- $policies := .Files.Get "files/admission.yaml" | replace ":dragoman-operator'" (printf ":%s'" $name) }}

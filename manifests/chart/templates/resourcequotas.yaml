@@ -1,10 +1,10 @@
-{{- range $part := list "driver" "operator" }}
-{{- $values := get $.Values $part }}
-{{- if and $.Values.resourceQuota.enabled $values.enabled (hasPrefix "system-" ($values.priorityClassName | default "")) }}
+{{- range $part := list "driver" "operator" "publisher" "attacher" }}
+{{- $values := get $.Values $part | default dict }}
+{{- if and $.Values.resourceQuota.enabled (include "dragoman.hasPart" (list $ $part)) (hasPrefix "system-" ($values.priorityClassName | default "")) }}
 ---
 apiVersion: v1
 kind: ResourceQuota
-{{ include "dragoman.metadata" (list $ (printf "%s-%s" (include "dragoman.fullname" $) $part)) }}
+{{ include "dragoman.metadata" (list $ (include "dragoman.partName" (list $ $part))) }}
 spec:
   hard: {pods: 1G}
   scopeSelector:
