@@ -35,7 +35,7 @@ copy_code() {
   done
 }
 
-# Sets `revision`, which stands for all that makes the driver's pods.
+# Sets `revision`, which stands for all that makes the pods of the release.
 install_driver() {
   say "release $name in namespace $name"
   revision=$({ echo "$built $code" && cat values.yaml; } | checksum)
@@ -43,14 +43,20 @@ install_driver() {
   helm_in "$name" upgrade --install "$name" "$manifests/chart" --create-namespace \
     --values values.yaml --values "$scratch/mount.yaml" \
     --set-string "image.repository=${built%:*},image.tag=${built##*:},image.digest=,image.pullPolicy=IfNotPresent" \
-    --set-string "driver.podAnnotations.image-id=$revision" >/dev/null
+    --set-string "driver.podAnnotations.image-id=$revision" \
+    --set-string "publisher.podAnnotations.image-id=$revision" \
+    --set-string "attacher.podAnnotations.image-id=$revision" >/dev/null
   wait_for_rollout "$name" "$selector" "$revision"
 }
 
-# Prints the name of the driver's pod on the given node, or on any.
+# Prints the name of the driver's pod on the given node, or on any. In a release without one, a publisher stands in.
 driver_pod() {
   pods_of_revision "$name" "$selector" "$revision" |
-    awk -F '|' -v node="${1:-}" '$2 == node || !pod { pod = $1 } END { print pod }'
+    awk -F '|' -v node="${1:-}" '
+      $7 == "attacher" { next }
+      $7 == "publisher" { publisher = $1; next }
+      $2 == node || !pod { pod = $1 }
+      END { print (pod ? pod : publisher) }'
 }
 
 # The running driver prints the policy, so this machine needs none of its dependencies.

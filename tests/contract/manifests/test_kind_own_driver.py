@@ -53,6 +53,20 @@ def test_it_installs_the_driver_and_an_edit_needs_no_image(programs):
     assert programs.calls(" delete ") == []
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("containers", "chosen"),
+    [(["attacher", "driver", "publisher"], "driver"), (["attacher", "publisher"], "publisher")],
+    ids=["with a DaemonSet", "without one"],
+)
+def test_the_attacher_is_not_taken_for_the_driver(programs, containers, chosen):
+    running = pods(*(f"NEW {name}-pod|worker|true|0|||{name}" for name in containers))
+    programs.add("kubectl", running + CLUSTER)
+    done = make_kind(programs)
+    assert programs.calls(f"exec {chosen}-pod", "--admission-policy")
+    assert f"the log of {chosen}-pod" in done.stdout
+
+
 def test_the_archive_for_the_nodes_has_no_extended_attributes(programs):
     """The tar of macOS adds them unasked."""
     (programs.state / "bin" / "tar").unlink()
@@ -178,6 +192,29 @@ def test_the_mount_of_the_code_is_added_to_the_volumes_of_the_project():
     assert [volume["hostPath"]["path"] for volume in driver["extraVolumes"]] == ["/dev", "/code"]
     assert [m["mountPath"] for m in driver["extraVolumeMounts"]] == ["/host/dev", "/opt/driver"]
     assert driver["maxSurge"] == 0
+
+
+@pytest.mark.go
+@pytest.mark.parametrize("part", ["publisher", "attacher"])
+def test_the_publisher_and_the_attacher_get_the_code(tmp_path, part):
+    token = {
+        "extraVolumes": [{"name": "token", "secret": {"secretName": "token"}}],
+        "extraVolumeMounts": [{"name": "token", "mountPath": "/token"}],
+    }
+    values = {
+        "driver": {"profile": "acme", "name": "acme.org"},
+        "publisher": {"enabled": True, **token},
+        "attacher": {"name": "acme_driver:Attacher", **token},
+    }
+    (tmp_path / "own.yaml").write_text(yaml.safe_dump(values))
+    own = f"--values={tmp_path / 'own.yaml'}"
+    chart = str(MANIFESTS / "kind" / "mounted-code")
+    added = yaml.safe_load(helm.run(None, "template", chart, own, "--set=code=/code"))
+    only = f"--show-only=templates/{part}.yaml"
+    found = yaml.safe_load_all(helm.run(None, "template", helm.CHART, own, only, values=added))
+    (deployment,) = (item for item in found if item["kind"] == "Deployment")
+    (container,) = deployment["spec"]["template"]["spec"]["containers"]
+    assert [m["mountPath"] for m in container["volumeMounts"]] == ["/token", "/opt/driver"]
 
 
 def installed_by_make_kind(driver, folder):

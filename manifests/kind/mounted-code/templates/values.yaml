@@ -23,3 +23,11 @@ driver:
   # The old driver serves until the new one is ready.
   maxSurge: {{ dig "maxSurge" "100%" $driver | toJson }}
   {{- end }}
+{{- range $part := list "publisher" "attacher" }}
+{{- $values := get $.Values $part | default dict }}
+{{ $part }}:
+  extraVolumes: {{ append ($values.extraVolumes | default list) $volume | toJson }}
+  extraVolumeMounts: {{ append ($values.extraVolumeMounts | default list) $mount | toJson }}
+  # A second replica would only prolong the rollout.
+  replicas: {{ dig "replicas" 1 $values }}
+{{- end }}
