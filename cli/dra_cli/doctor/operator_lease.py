@@ -1,4 +1,4 @@
-"""The check of ``dra doctor`` for an operator that is installed, but has no leader."""
+"""The check of ``dra doctor`` for an operator or an attacher that has no leader."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _EXPIRED: Final = "was last renewed at"
 
 
 def missing(view: View) -> Iterator[Finding]:
-    """Reports the operator's Deployments whose Lease nobody holds.
+    """Reports the Deployments of the operator and of attachers whose Lease nobody holds.
 
     An expired Lease alone proves nothing, because it can outlive its installation.
     """
@@ -29,7 +29,8 @@ def missing(view: View) -> Iterator[Finding]:
         problem = _lease_problem(view.cluster.find("Lease", *lease_key), view)
         if not problem:
             continue
-        text = f"the operator has no leader: its Lease {'/'.join(lease_key)} {problem}"
+        program = "attacher" if installed_programs.is_attacher(deployment) else "operator"
+        text = f"the {program} has no leader: its Lease {'/'.join(lease_key)} {problem}"
         kubectl = f"kubectl -n {namespace}"
         if deployment["spec"].get("replicas") == 0:
             text += ", and it is scaled to 0"

@@ -56,6 +56,27 @@ def test_an_installed_operator_without_a_leader(embedded_api, config, lease):
     assert command_line.dra("doctor", "--kubeconfig", config).status == 0, "it is just installed"
 
 
+@pytest.mark.parametrize(
+    "container",
+    [
+        {"args": ["--attach-only", "--lease-name=disks-attacher"]},
+        {
+            "args": ["--lease-name=disks-attacher"],
+            "env": [{"name": "DRA_OPERATOR_ATTACH_ONLY", "value": "true"}],
+        },
+    ],
+    ids=["flag", "variable"],
+)
+@pytest.mark.slow(keep=1)
+def test_an_attacher_without_a_leader_is_not_called_the_operator(embedded_api, config, container):
+    create_lease(embedded_api, "disks-attacher", renewTime=LONG_AGO)
+    install_operator(embedded_api, **container)
+    assert "the attacher has no leader" in command_line.doctor(config).out
+    snapshot = command_line.dra("snapshot", "--kubeconfig", config).out
+    saved = command_line.dra("doctor", "--min-age=0", "-f", "-", stdin=snapshot)
+    assert "the attacher has no leader" in saved.out
+
+
 @pytest.mark.slow
 def test_a_slow_clock_is_named_as_a_cause_of_an_expired_lease(embedded_api, config):
     create_lease(embedded_api, renewTime=LONG_AGO)

@@ -70,6 +70,11 @@ def test_after_an_uninstall_the_guard_is_named_once_its_reset_has_ended(cluster)
     assert advice(cluster, "guard-abandoned").endswith("delete pod -n default repair-1-guard")
 
 
+def test_an_attacher_is_not_taken_for_an_operator_without_repair(cluster):
+    install(cluster, "--attach-only", "--lease-name=disks-attacher")
+    assert advice(cluster, "guard-abandoned") == "", "the reset still runs"
+
+
 def test_after_an_uninstall_the_request_is_named_with_its_patch(cluster):
     command = shlex.split(advice(cluster, "needs-reboot").partition("kubectl ")[2])
     assert command[:-1] == ["patch", "node", "n1", "--subresource=status", "-p"]
