@@ -28,15 +28,17 @@ class Report:
     names_healthy_devices: bool
 
 
-def resolve(answer: object, devices: Iterable[Key], pools: Sequence[object]) -> Report:
+def resolve(
+    answer: object, devices: Iterable[Key], pools: Sequence[object], method: str = "health"
+) -> Report:
     """Returns the report for ``devices``. Raises InvalidValue if ``answer`` is no mapping.
 
-    ``answer`` is what ``health()`` has returned. Its keys are device names, or pairs of a pool and
+    ``answer`` is what ``method`` has returned. Its keys are device names, or pairs of a pool and
     a device name. ``pools`` is what ``pools()`` has returned, which may be anything.
     """
     if not isinstance(answer, Mapping):
         raise InvalidValue(
-            f"health() must return a dict of device names and Health, not {answer!r:.40}"
+            f"{method}() must return a dict of device names and Health, not {answer!r:.40}"
         )
     reports = {key: corrected(item) for key, item in dict(answer).items() if item is not None}
     # `find` removes each name that it looks up, which leaves those that no known device has.

@@ -29,15 +29,16 @@ class Metrics(MetricSet):
         )
         self.oldest_call_seconds = self.gauge(
             "oldest_call_seconds",
-            "Age of the oldest running call of the driver's pools, health, prepare or unprepare "
-            "method, or 0 if none is running.",
+            "Age of the oldest running call of the driver's pools, health, cluster_health, "
+            "prepare or unprepare method, or 0 if none is running.",
             "method",
         )
         self.last_attempt_failed = self.gauge(
             "last_attempt_failed",
-            "1 if the last attempt of an operation failed, otherwise 0. The operations are health "
-            "and pools (the driver's methods), and publish (writing ResourceSlices, which also "
-            "counts as failed until they have been listed). All are 0 on a standby.",
+            "1 if the last attempt of an operation failed, otherwise 0. The operations are "
+            "health, cluster_health and pools (the driver's methods), and publish (writing "
+            "ResourceSlices, which also counts as failed until they have been listed). All are 0 "
+            "on a standby.",
             "operation",
         )
         self.claim_operation_seconds = self.histogram(

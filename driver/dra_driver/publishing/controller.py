@@ -26,7 +26,7 @@ from dra_driver.publishing.conflicts import PublisherConflicts
 from dra_driver.publishing.device_census import PodInterfaces
 from dra_driver.publishing.discovery import Discovery, DiscoveryResult
 from dra_driver.publishing.other_drivers import OtherDrivers
-from dra_driver.publishing.publisher import Publisher
+from dra_driver.publishing.publisher import KeepTaints, Publisher
 from dra_driver.publishing.publisher_lock import PublisherLock
 from dra_driver.publishing.retention import PublishedFile, ReadPreparedHardware, Retention
 from dra_driver.publishing.rules import features, node_allocatable
@@ -75,6 +75,7 @@ class SliceController:
         on_pools: Callable[[Sequence[Pool]], None] = lambda _: None,
         on_failure: Callable[[], None] = lambda: None,
         with_taints: Callable[[Pool], Pool] = lambda pool: pool,
+        keep_taints: KeepTaints | None = None,
         published_file: PublishedFile | None = None,
         others: OtherDrivers | None = None,
         awaits_registration: bool = False,
@@ -113,6 +114,7 @@ class SliceController:
             watch_shared=self._watch_shared,
             scopes=tuple(Scope) if may_have_shared_slices else (Scope.NODE,),
             pod_interfaces=pod_interfaces,
+            keep_taints=keep_taints,
         )
         #: What has to happen before unused devices are offered again.
         self._limited_until: frozenset[str] = frozenset()

@@ -24,6 +24,10 @@ class PublisherLock:
         """Returns whether this instance holds the lock. Runs before each write; must not block."""
         return True
 
+    def term(self) -> int | None:
+        """Returns None without the lock. The number changes if the lock is lost and held again."""
+        return 0 if self.is_held() else None
+
     def stop(self) -> None:
         """Stop renewing the lock, but hold it until :meth:`release`."""
 
@@ -75,6 +79,9 @@ class LeaseLock(PublisherLock):
 
     def is_held(self) -> bool:
         return self.election.is_leader
+
+    def term(self) -> int | None:
+        return self.election.term
 
     def stop(self) -> None:
         self._stopping.set()

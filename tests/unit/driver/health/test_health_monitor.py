@@ -33,7 +33,7 @@ def running(driver, folder, report=None, metrics=None, recovery=60, **more):
         driver,
         Faults(folder / "health.json", recovery),
         interval=3600,
-        prepared=list,
+        prepared=more.pop("prepared", list),
         pools_changed=Mock(),
         report=report or Mock(),
         metrics=metrics or Metrics(),
@@ -81,6 +81,25 @@ def test_a_fault_under_a_name_that_no_device_has_is_logged(tmp_path):
         health.pools()
     assert "device gpu0 is unhealthy, but no pool has that name" in str(report.call_args_list)
     assert [line["names"] for line in logs if "names" in line] == [["gpu0"]]
+
+
+def test_no_taint_is_logged_or_stored_for_a_device_that_a_publisher_has(tmp_path):
+    driver = Mock(pools=lambda: POOLS, health=lambda: {"gpu-0": BAD, "disk-0": BAD})
+    disks = [DeviceId("gpu.example.com", "array", "disk-0")]
+    with capture_logs() as logs, running(driver, tmp_path, prepared=lambda: disks) as health:
+        health.pools()
+    assert [line["device"] for line in logs if line["event"] == "device tainted"] == ["gpu-0"]
+    assert list(Faults(tmp_path / "health.json", 60).tainted()) == [("node", "gpu-0")]
+    unhealthy = [line["device"] for line in logs if line["event"] == "device unhealthy"]
+    assert unhealthy == ["gpu-0", "disk-0"]
+
+
+def test_with_cluster_health_only_a_wrong_name_in_the_nodes_own_pool_is_reported(tmp_path):
+    answer = {"disk-0": BAD, ("array", "disk-1"): BAD, ("node", "gpu0"): BAD}
+    driver = Mock(pools=lambda: POOLS, health=lambda: answer)
+    with capture_logs() as logs, running(driver, tmp_path, has_cluster_health=True) as health:
+        health.pools()
+    assert [line["names"] for line in logs if "names" in line] == [["('node', 'gpu0')"]]
 
 
 class Mute:
