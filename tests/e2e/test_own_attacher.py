@@ -1,4 +1,4 @@
-"""The attacher of the manual is built into an image, and installed with the manual's values."""
+"""The attacher of the manual is added to the operator's image, as the reference describes."""
 
 import re
 import shlex
@@ -18,13 +18,23 @@ from testcluster.repository import REPOSITORY
 
 pytestmark = [pytest.mark.node, pytest.mark.timeout(1800)]
 
-PAGE = (REPOSITORY / "docs/build/binding.md").read_text().replace("REGISTRY", "localhost")
+GUIDE = (REPOSITORY / "docs/build/binding.md").read_text()
+PAGE = (REPOSITORY / "docs/reference/attacher-setups.md").read_text()
+PAGE = PAGE.replace("REGISTRY", "localhost")
 #: How the block of each file begins.
 FILES = {
-    "my_attacher.py": "# my_attacher.py",
     "Dockerfile": "ARG ",
     "attacher_values.yaml": "# attacher_values.yaml",
 }
+
+
+def attacher_module():
+    """The guide's attacher, with the parameters that it imports from its package."""
+    code = re.search(r"(?s)```python\n(# acme_driver/attacher.py.*?)```", GUIDE)[1]
+    parameters = re.search(r"(?s)@dataclass.*?\n\n", GUIDE)[0]
+    imports = "from dataclasses import dataclass\nfrom typing import Literal\n"
+    code = code.replace("from .driver import Parameters", imports + parameters)
+    return code.replace("AcmeAttacher", "MyAttacher")
 
 
 @pytest.fixture
@@ -33,7 +43,9 @@ def project(tmp_path):
     folder.mkdir()
     for name, start in FILES.items():
         (folder / name).write_text(re.search(rf"(?s)```\w+\n({start}.*?)```", PAGE)[1])
-        (folder / name).chmod(0o600)  # as with a strict umask
+    (folder / "my_attacher.py").write_text(attacher_module())
+    for file in folder.iterdir():
+        file.chmod(0o600)  # as with a strict umask
     return folder
 
 

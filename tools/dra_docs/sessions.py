@@ -80,7 +80,7 @@ def steps(page: Path) -> Iterator[Step]:
             for part in re.split(r"(?m)^\$ ", text)[1:]:
                 command, _, output = part.partition("\n")
                 yield Step(section, command, output)
-        elif token.type == "fence" and (name := re.match(r"# (\w+\.(py|yaml))\n", text)):
+        elif token.type == "fence" and (name := re.match(r"# ([\w/]+\.(py|yaml))\n", text)):
             yield Step(section, f"printf %s {shlex.quote(text)} > {name[1]}")
 
 

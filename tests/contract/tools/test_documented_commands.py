@@ -38,7 +38,6 @@ NOT_RUN = {
     "Install it with Helm",
     "Remove it",
     "Run it in kind",
-    "Run an attacher in a cluster",
 }
 #: Other pages extend the driver and the handler of the README.
 SAVE_MY_DRIVER, SAVE_MY_HANDLER = (
@@ -133,8 +132,8 @@ def test_the_sandbox_of_the_readme_shows_the_mapping_the_device_and_the_label(sh
 
 @pytest.mark.slow
 def test_the_attacher_of_the_page_passes_its_test(short_path):
-    save_manifest = next(sessions.steps(REPOSITORY / BINDING))
-    assert "3 passed" in follow([save_manifest, *steps_without_kubectl(BINDING)], short_path)
+    mypy = sessions.Step("", "mypy")
+    assert "3 passed" in follow([*steps_without_kubectl(BINDING), mypy], short_path)
 
 
 def blocks(page, language):

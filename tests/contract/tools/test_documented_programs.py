@@ -89,7 +89,7 @@ def test_a_driver_with_one_device_passes_all_checks(folder, name):
 LISTED = "list(self.fabric.values())"
 RENAMED = f"[api.Attachment(a.device._replace(%s), a.node, a.owner) for a in {LISTED}]"
 MISTAKES = {
-    "wrong pool": (LISTED, RENAMED % "pool='node-1'"),
+    "wrong pool": (LISTED, RENAMED % "pool='other'"),
     "wrong name": (LISTED, RENAMED % "device='GPU0'"),
     "empty list": (LISTED, "[]"),
     "detaches nothing": ("del self.fabric[device]", "pass"),
@@ -101,8 +101,10 @@ MISTAKES = {
 @pytest.mark.slow
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_the_tests_of_the_page_catch_a_wrong_attacher(folder, mistake):
-    save(BINDING, "my_attacher.py", folder)
-    save(BINDING, "test_attacher.py", folder)
-    edit(folder / "my_attacher.py", *MISTAKES[mistake])
-    run = python(folder, "-m", "pytest", "test_attacher.py", "-k", "is_listed")
+    project = folder / "acme"
+    python(folder, "-m", "dra_cli", "new-driver", "acme")
+    for name in ("acme_driver/driver.py", "acme_driver/attacher.py", "tests/test_fabric.py"):
+        save(BINDING, name, project)
+    edit(project / "acme_driver/attacher.py", *MISTAKES[mistake])
+    run = python(project, "-m", "pytest", "tests/test_fabric.py", "-k", "is_listed")
     assert run.returncode == pytest.ExitCode.TESTS_FAILED, run.stdout

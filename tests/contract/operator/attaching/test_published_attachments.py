@@ -1,4 +1,4 @@
-"""The publisher of docs/build/binding.md steers a real scheduler to an attached device."""
+"""The publisher of docs/reference/attacher-setups.md steers a scheduler to an attached device."""
 
 import re
 import sys
@@ -17,7 +17,7 @@ from testcluster.repository import MANIFESTS, REPOSITORY
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.timeout(900)]
 
-PAGE = (REPOSITORY / "docs/build/binding.md").read_text()
+PAGE = (REPOSITORY / "docs/reference/attacher-setups.md").read_text()
 
 
 @pytest.fixture
