@@ -1,7 +1,8 @@
-"""The check of ``dra doctor`` for pods whose devices do not meet their binding conditions."""
+"""The checks of ``dra doctor`` for devices that are slow to attach or to detach."""
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from dra_cli.doctor.findings import Code, Finding
@@ -10,6 +11,7 @@ from dra_core import times
 from dra_core.cluster.binding_attempts import Attempts, attempts_by_pod, attempts_until
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of
 from dra_core.control.binding import binding_state, conditions_of
+from dra_core.control.temporary_taints import held_device
 from dra_core.errors import listed
 from dra_core.model.claims import AllocationResult, Claim
 from dra_core.wire import JSON, claim_from_json, to_v1
@@ -48,6 +50,21 @@ def stuck(view: View) -> Iterator[Finding]:
             )
             advice = f"see why the attempts failed: kubectl -n {namespace} describe pod {name}"
             yield Finding(Code.ATTACHMENT_STUCK, subject, text, advice)
+
+
+def not_detached(view: View) -> Iterator[Finding]:
+    """Reports the devices that have long had an attacher's hold and have no claim, by pool."""
+    devices = view.cluster.devices
+    by_pool: dict[tuple[str, str], list[str]] = defaultdict(list)
+    for name, rule in devices.rules.by_key.items():
+        device = held_device(rule)
+        if device is None or devices.claims(device):
+            continue
+        if view.lasts([rule.metadata.creation_timestamp]):
+            by_pool[device.pool_id].append(f"{device.device} (DeviceTaintRule {name})")
+    for (driver, pool), held in by_pool.items():
+        text = f"devices have no claim, but are not detached yet: {listed(sorted(held))}"
+        yield Finding(Code.DETACH_STUCK, f"pool {pool} of driver {driver}", text)
 
 
 def _allocated_claims(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Claim]:

@@ -93,6 +93,7 @@ CHECKS: Final = (
     Check(claims.preparation, "pods whose devices cannot be prepared", ("Pod", "Event")),
     Check(claims.unresolved_cdi_devices, "containers whose CDI devices are not found", ("Pod",)),
     Check(attachments.stuck, "pods whose devices are not attached", ("Pod",)),
+    Check(attachments.not_detached, "devices that are not detached"),
     Check(claims.recovery, "claims that cannot be prepared again"),
     Check(claims.former_plugins, "pods that a removed device plugin blocks", ("Pod",)),
     Check(rollouts.hanging, "updates that hang", ("Pod",)),

@@ -150,9 +150,11 @@ def device_to_json(listed: ListedDevice) -> JSON:
 def totals_to_json(totals: Sequence[Total], by: str) -> list[JSON]:
     return [
         {by: total.key or None, "driver": total.driver, "devices": total.devices}
-        | {state.value: total.states[state] for state in State}
+        | {state.value: total.states[state] for state in State if state is not State.DETACHING}
         | {"unhealthy": total.unhealthy, "partitions": total.partitions}
         | ({"cards": round(total.cards, 3)} if by == "namespace" else {})
+        # It comes last, because scripts read the columns of the CSV by position.
+        | {State.DETACHING.value: total.states[State.DETACHING]}
         for total in totals
     ]
 

@@ -32,6 +32,8 @@ _REASON_MAX: Final = 1024
 _MESSAGE_MAX: Final = 1024
 #: The reason of a failure condition that keeps a pod from a tainted device.
 TAINTED: Final = "NoExecuteTaint"
+#: The reason of a binding condition while an earlier attachment of the device is being removed.
+DETACHING: Final = "Detaching"
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +54,10 @@ class AttachTarget:
     node: str = ""
     allocated_at: datetime | None = None
     results: tuple[AllocationResult, ...] = ()
+
+    @property
+    def is_admin_only(self) -> bool:
+        return all(result.admin_access for result in self.results)
 
     def same_allocation(self, other: AttachTarget) -> bool:
 
@@ -152,6 +158,13 @@ def condition_state(target: AttachTarget, devices: Sequence[DeviceStatus]) -> Co
     if all(is_true(name, entry) for entry in entries for name in target.binding_conditions):
         return ConditionState.READY
     return ConditionState.PENDING
+
+
+def waiting_reason(target: AttachTarget, devices: Sequence[DeviceStatus]) -> str:
+    """Returns the reason that the operator has last reported for a device that waits, or ""."""
+    conditions = _conditions(target.device, target.shares[0], devices)
+    condition = conditions.get(target.binding_conditions[0])
+    return condition.reason if condition else ""
 
 
 def is_awaited(target: AttachTarget, devices: Sequence[DeviceStatus]) -> bool:

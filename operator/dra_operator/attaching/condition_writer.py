@@ -58,20 +58,30 @@ class ConditionWriter:
         )
 
     def write(
-        self, target: AttachTarget, report: StatusReport, deadline: datetime | None = None
+        self,
+        target: AttachTarget,
+        report: StatusReport,
+        deadline: datetime | None = None,
+        *,
+        yields_to_detach: bool = False,
     ) -> ClaimInUse:
         """Write the device's conditions and return the updated claim.
 
         Raises ClaimChanged if the device was deallocated, the deadline has passed, or the
-        conditions already report that the device is ready or has failed.
+        conditions already report that the device is ready or has failed. With
+        ``yields_to_detach`` also if they report a detach, which a new leader may have begun.
         """
         with self._lock:
             claim_lock = self._claim_locks.setdefault(target.claim.uid, threading.Lock())
         with claim_lock:
-            return self._write(target, report, deadline)
+            return self._write(target, report, deadline, yields_to_detach)
 
     def _write(
-        self, target: AttachTarget, report: StatusReport, deadline: datetime | None
+        self,
+        target: AttachTarget,
+        report: StatusReport,
+        deadline: datetime | None,
+        yields_to_detach: bool,
     ) -> ClaimInUse:
         attempt = 1
         while True:
@@ -85,6 +95,9 @@ class ConditionWriter:
                 raise ClaimChanged(claim)
             is_expired = deadline is not None and self._now() >= deadline
             if is_expired or not binding.may_report(report, allocated, claim.devices):
+                raise ClaimChanged(claim)
+            reason = binding.waiting_reason(allocated, claim.devices)
+            if yields_to_detach and reason == binding.DETACHING:
                 raise ClaimChanged(claim)
             entries = binding.status_entries(allocated, report, claim.devices, self._now())
             try:

@@ -73,8 +73,7 @@ def holders_elsewhere(
     record: AttachmentRecord, target: AttachTarget, others: Records
 ) -> list[AttachTarget]:
     """Returns the allocations on other nodes that keep a workload from the device."""
-    is_admin_only = all(result.admin_access for result in target.results)
-    if is_admin_only or record.attachment is not None:
+    if target.is_admin_only or record.attachment is not None:
         return []
     holders = []
     for other in others:

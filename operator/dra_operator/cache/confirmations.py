@@ -15,11 +15,12 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from dra_core.control.temporary_taints import held_device
 from dra_core.errors import ApiError, ApiExpired
 from dra_core.model.devices import DeviceId
-from dra_core.model.taints import DeviceTaintRule, Effect
+from dra_core.model.taints import HELD_RULE_PREFIX, DeviceTaintRule, Effect
 from dra_core.pools.taints import Selection, single_device
-from dra_core.wire import JSON
+from dra_core.wire import JSON, reduced
 from dra_operator.cache.store import Store
 from dra_operator.process.interfaces import Clock
 from dra_operator.process.resources import CLAIMS, RULES
@@ -46,6 +47,8 @@ class Drained:
     devices: frozenset[DeviceId]
     #: The UID and the device of each rule.
     taints: frozenset[tuple[str, DeviceId]]
+    #: Whether it also states that no attacher holds one of the devices.
+    is_detached: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +82,8 @@ class Doubt:
     is_brief: bool = False
     #: When to ask again.
     seconds: float = _INTERVAL
+    #: Whether an attacher holds a device.
+    is_held: bool = False
 
 
 @dataclass(slots=True)
@@ -102,6 +107,7 @@ class _Read:
     #: By pool and device: a claim that has it, as ``namespace/name``.
     claims: dict[tuple[str, str], dict[DeviceId, str]] = field(default_factory=dict)
     taints: set[tuple[str, DeviceId]] = field(default_factory=set)
+    held: set[DeviceId] = field(default_factory=set)
 
 
 class Confirmations:
@@ -206,6 +212,7 @@ class Confirmations:
                     read.claims.setdefault(device.pool_id, {})[device] = claim
             else:
                 read.taints.update(_taints(page))
+                read.held.update(_held(page))
             read.token = page["metadata"].get("continue") or ""
             if not read.token:
                 read.unread.pop(0)
@@ -226,6 +233,9 @@ class Confirmations:
             for device, claim in read.claims.get(pool, {}).items():
                 if device in drained.devices or self._is_unknown(device):
                     return _missed_claim(claim, device)
+        if drained.is_detached and (held := drained.devices & read.held):
+            text = f"the API server says that {min(held)} is not detached yet"
+            return Doubt(f"{text}; waiting for the watch of rules to catch up", RULES, is_held=True)
         return None
 
     def _find_unknown_claim(self, statement: AllClaimsCached, read: _Read) -> Doubt | None:
@@ -279,3 +289,11 @@ def _taints(page: JSON) -> Iterator[tuple[str, DeviceId]]:
         names_one_device = selector.keys() == set(DeviceId._fields)
         if names_one_device and rule["spec"]["taint"]["effect"] == Effect.NO_SCHEDULE.value:
             yield rule["metadata"]["uid"], DeviceId(**selector)
+
+
+def _held(page: JSON) -> Iterator[DeviceId]:
+    for rule in page["items"]:
+        if not rule["metadata"]["name"].startswith(HELD_RULE_PREFIX):
+            continue
+        if device := held_device(reduced.rule({"apiVersion": page["apiVersion"], **rule})):
+            yield device

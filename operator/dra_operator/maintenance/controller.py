@@ -7,6 +7,7 @@ from functools import partial
 from typing import Final
 
 from dra_core.control.maintenance import POLICY_LABEL, TAINT_KEY, Selector
+from dra_core.control.temporary_taints import held_device
 from dra_core.model.reduced import ClaimInUse, Pod, SliceTaints
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.wire.metadata import label_of
@@ -125,13 +126,23 @@ def _pools_beside(node: str, cache: ClusterCache) -> Iterator[_Topic]:
     return (("beside", name) for _, name in cache.pool_ids_on(node))
 
 
+def _topics_of_rule(rule: DeviceTaintRule, cache: ClusterCache) -> Iterator[_Topic]:
+    """Yields the maintenance of a rule, or those that wait for an attacher's hold."""
+    taints = [rule.spec.taint]
+    if device := held_device(rule):
+        taints = [effective.taint for effective in cache.taints_of(device)]
+    for taint in taints:
+        if taint.key == TAINT_KEY:
+            yield "taint", taint.value
+
+
 def _topics(item: Stored | None, cache: ClusterCache) -> Iterator[_Topic]:
     """Yields the topics that a change of this object affects."""
     match item:
         case CustomObject():
             yield "policy", item.name
-        case DeviceTaintRule() if item.spec.taint.key == TAINT_KEY:
-            yield "taint", item.spec.taint.value
+        case DeviceTaintRule():
+            yield from _topics_of_rule(item, cache)
         case SliceTaints():
             yield from (_ANY_POOL, ("pool", item.pool), ("node", item.node))
             yield from _pools_beside(item.node, cache)

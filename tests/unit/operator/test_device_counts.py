@@ -16,6 +16,7 @@ from dra_core.cluster.inventory import list_devices
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.cluster.totals import totals
 from dra_core.control.maintenance import TAINT_KEY
+from dra_core.control.temporary_taints import TemporaryTaint, taint_rule
 from dra_core.model.devices import REMOVED_ATTRIBUTE, DeviceId
 from dra_core.wire.codec import Record
 from dra_operator.cache.cluster import ClusterCache
@@ -403,3 +404,26 @@ def test_the_other_claim_of_a_pod_that_lacks_one_is_not_pending() -> None:
     refused = {"name": "b", "resourceClaimTemplateName": "t"}
     assert waiting_counts(pod(shared)) == {"claims_pending": 1}
     assert waiting_counts(pod(shared, refused)) == {"pods_without_claim": 1}
+
+
+#: The keys of other taints on a device that has an attacher's hold, and its state.
+BESIDE_A_HOLD = {
+    "nothing": ((), "detaching"),
+    "a drain": ((TAINT_KEY,), "detaching"),
+    "a fault": (("example.com/broken",), "tainted"),
+}
+
+
+@pytest.mark.parametrize("beside", BESIDE_A_HOLD)
+def test_a_hold_does_not_count_as_a_taint(beside):
+    keys, state = BESIDE_A_HOLD[beside]
+    metrics = Metrics()
+    counts = DeviceCounts(metrics)
+    counts.change("s", a_slice(1))
+    hold = TemporaryTaint(DeviceId(DRIVER, "p", "gpu-0"), datetime.now(UTC), is_hold=True)
+    counts.change("hold", wire.write(taint_rule(hold)))
+    for key in keys:
+        taint = {"key": key, "value": "m", "effect": "NoSchedule"}
+        counts.change("other", builders.taint_rule("other", {"driver": DRIVER}, taint))
+    counts.report(export=True)
+    assert states(metrics) == {(DRIVER, state): 1}

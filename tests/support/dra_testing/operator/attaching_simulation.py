@@ -3,7 +3,7 @@
 The fake API server stores the field manager of each condition, as server-side apply does, checks
 resourceVersions, and can be down or lose responses. The controller sees a change of an object only
 when the harness delivers the change. The fake fabric needs time to attach a device. It can lose a
-request, attach after the request has timed out, attach twice, or refuse.
+request, attach after the request has timed out, attach twice, refuse, or wipe a device slowly.
 """
 
 from __future__ import annotations
@@ -18,8 +18,16 @@ from dra_core.control.temporary_taints import TemporaryTaint, taint_rule
 from dra_core.errors import ApiConflict, ApiForbidden, ApiInvalid, ApiNotFound, ApiUnavailable
 from dra_core.model.claims import AllocationResult, ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId
-from dra_core.model.objects import Condition
+from dra_core.model.objects import Condition, Metadata
 from dra_core.model.reduced import ClaimInUse
+from dra_core.model.taints import (
+    MAINTENANCE_KEY,
+    MAINTENANCE_RULE_PREFIX,
+    DeviceTaint,
+    DeviceTaintRule,
+    DeviceTaintSelector,
+    RuleSpec,
+)
 from dra_core.names import ClaimUID, DeviceName, DriverName, PoolName
 from dra_operator.api import (
     Attacher,
@@ -250,6 +258,10 @@ class Fabric:
         self.clock = clock
         self.items: list[Item] = []
         self.latency = 3.0
+        #: How long a detach takes, in the background, from its first call.
+        self.wipe_seconds = 0.0
+        #: When the wipe of each device ends.
+        self.wipes: dict[DeviceId, float] = {}
         self.faults: deque[str] = deque()
         self.delayed: list[tuple[float, Item]] = []
         self.broken: set[DeviceId] = set()
@@ -311,6 +323,11 @@ class Fabric:
         self.calls.append((self.clock.seconds, "detach", where))
         if self.faults and self.faults.popleft():
             raise RetryLater("no response")
+        if self._find(where, owner):
+            wiped_at = self.wipes.setdefault(where, self.clock.seconds + self.wipe_seconds)
+            if self.clock.seconds < wiped_at:
+                return AttachProgress(False, "wiping")
+            del self.wipes[where]
         for item in self._find(where, owner):
             self.items.remove(item)
             self.on_removal(item)
@@ -356,6 +373,8 @@ class SimulationHarness:
         self._held_back: list[tuple[str, object]] = []
         #: By UID of a claim.
         self.evicting_taints: dict[str, str] = {}
+        #: The rules of drains, by UID.
+        self.drains: dict[str, DeviceTaintRule] = {}
         self.submitted: deque[Callable[[], None]] = deque()
         self.controller = self._create({DRIVER: self.fabric})
 
@@ -390,6 +409,25 @@ class SimulationHarness:
             self.controller.update(stored.read())
         for taint in self.server.rules.values():
             self._update_rule(taint)
+        for rule in self.drains.values():
+            self.controller.update(rule)
+
+    def drain(self, where: DeviceId) -> None:
+        """Taint a device as a DeviceMaintenance does."""
+        name = f"{MAINTENANCE_RULE_PREFIX}{where.device}"
+        spec = RuleSpec(
+            DeviceTaint(MAINTENANCE_KEY, "NoSchedule", "m"), DeviceTaintSelector(*where)
+        )
+        self.drains[name] = DeviceTaintRule(Metadata(name=name, uid=name), spec)
+        self.controller.update(self.drains[name])
+
+    def undrain(self) -> None:
+        self.controller.remove(RULES, list(self.drains))
+        self.drains.clear()
+
+    def held(self) -> list[str]:
+        """The names of the devices that have a hold."""
+        return sorted(taint.device.device for taint in self.server.rules.values() if taint.is_hold)
 
     def add_other_driver(self) -> Fabric:
         """Restart with a second attacher, for OTHER_DRIVER; returns its fabric."""

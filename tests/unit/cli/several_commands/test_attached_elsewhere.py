@@ -20,11 +20,23 @@ def tainted_cluster(tmp_path, is_attached_elsewhere, *objects):
 
 def test_doctor_does_not_advise_to_move_the_holder(tmp_path, is_attached_elsewhere):
     file = tainted_cluster(tmp_path, is_attached_elsewhere, *running("holder", "a/gpu-0"))
+    assert "detach-stuck" not in dra("doctor", "-f", file).out
     assert ("tainted-in-use" in dra("doctor", "-f", file).out) is not is_attached_elsewhere
 
 
 def test_explain_says_why_a_device_attached_elsewhere_is_tainted(tmp_path, is_attached_elsewhere):
     file = tainted_cluster(tmp_path, is_attached_elsewhere, template(), pod("p"))
     assert (
-        "attached to one node" in dra("explain", "ml/p", "-f", file).out
+        "attached to another node" in dra("explain", "ml/p", "-f", file).out
     ) is is_attached_elsewhere
+
+
+def test_a_held_device_without_a_claim_is_detaching(tmp_path, is_attached_elsewhere):
+    file = tainted_cluster(tmp_path, is_attached_elsewhere)
+    state = "detaching" if is_attached_elsewhere else "tainted"
+    assert dra("devices", "-f", file).out.endswith(f"1 device: 1 {state}\n")
+
+
+def test_doctor_names_a_device_that_is_not_detached(tmp_path, is_attached_elsewhere):
+    report = dra("doctor", "-f", tainted_cluster(tmp_path, is_attached_elsewhere)).out
+    assert ("gpu-0 (DeviceTaintRule dragoman-hold-" in report) is is_attached_elsewhere

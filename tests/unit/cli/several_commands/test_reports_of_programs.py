@@ -150,7 +150,7 @@ def report_claims(driver):
 def report_attaching(driver, api):
     for name in "unattachable", "elsewhere":
         driver(name).allocate()
-        taint = TemporaryTaint(driver(name).device, T0, is_attached_elsewhere=name == "elsewhere")
+        taint = TemporaryTaint(driver(name).device, T0, is_hold=name == "elsewhere")
         TaintRuleClient(api, path).create(taint)
 
     claim = driver("refused").allocate(**CONDITIONS)

@@ -84,7 +84,7 @@ def test_a_misnamed_device_stays_until_its_claim_ends(harness, logs, alias, lead
     assert detached(harness) == []
     assert harness.events.count(LOST) == 1
     assert names(logs) == [(str(alias), str(GPU), "keep")]
-    assert [count for key, count in harness.metrics.items() if "detaching" in key] == [0]
+    assert [count for key, count in harness.metrics.items() if "detaching" in key] == [0, 0]
     harness.server.deallocate(uid)
     harness.run(1)
     assert harness.fabric.items == []

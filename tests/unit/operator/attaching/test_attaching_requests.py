@@ -1,11 +1,15 @@
 """The controller as the operator sets it up, with its cache and an API server. Virtual time."""
 
 from collections import deque
+from dataclasses import dataclass
 from unittest.mock import Mock
 
 import pytest
 
+from dra_core.control.temporary_taints import TemporaryTaint
+from dra_operator import api
 from dra_operator.attaching import attacher_loader
+from dra_operator.attaching.api_clients import TaintRuleClient
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.store import Store
 from dra_operator.controllers import attachments
@@ -19,8 +23,10 @@ from dra_testing.objects import builders
 from dra_testing.operator.attaching_simulation import (
     DRIVER,
     FAILED,
+    OTHER_DRIVER,
     POOL,
     READY,
+    T0,
     Clock,
     Fabric,
     device,
@@ -100,10 +106,11 @@ class Operator:
 
 @pytest.fixture
 def operator(embedded_api, monkeypatch):
-    """It has seen the allocation of the claim ``c``, and has not run yet."""
+    """It has seen the allocation of the claim ``c``, and has not run since."""
     made = Operator(embedded_api)
     monkeypatch.setattr(attacher_loader, "load", lambda *_: {DRIVER: made.fabric})
     attachments.setup(made)
+    made.run(1)
     made.allocate()
     made.notice(CLAIMS)
     return made
@@ -189,3 +196,77 @@ def test_a_new_taint_fails_a_ready_device_until_its_pod_is_bound(operator, sourc
     operator.notice(source)
     operator.run(1)
     assert operator.conditions() == expected
+
+
+@dataclass(frozen=True)
+class Parameters:
+    iops: int = 100
+
+
+def reads_parameters(operator, parameters):
+    """Allocates ``c`` again, with parameters. Returns the list of what the attacher has read."""
+    claim = operator.server.ok("GET", CLAIM)
+    allocation = claim["status"]["allocation"]
+    operator.server.ok("PUT", f"{CLAIM}/status", claim | {"status": {}})
+    opaque = {"driver": DRIVER, "parameters": parameters}
+    allocation["devices"]["config"] = [{"source": "FromClaim", "opaque": opaque}]
+    claim = operator.server.ok("GET", CLAIM) | {"status": {"allocation": allocation}}
+    operator.server.ok("PUT", f"{CLAIM}/status", claim)
+    operator.notice(CLAIMS)
+    read = []
+
+    def configure():
+        request = operator.fabric.requests[-1]
+        read.append(api.configuration(request.read_claims()[-1], request.results[-1], Parameters))
+
+    operator.fabric.while_attaching = configure
+    return read
+
+
+def test_an_attacher_reads_the_parameters_of_its_claim(operator):
+    read = reads_parameters(operator, {"iops": 4711})
+    operator.run(1)
+    assert read == [Parameters(4711)]
+
+
+def test_invalid_parameters_are_shown_in_the_claim_and_taint_no_device(operator):
+    reads_parameters(operator, {"iops": "many"})
+    operator.run(1)
+    assert operator.conditions() == {READY: ("False", "InvalidParameters")}
+    operator.clock.seconds += 540
+    operator.run(2)
+    assert operator.conditions() == {FAILED: ("True", "InvalidParameters")}
+    assert "iops: 'many' must be" in str(operator.server.ok("GET", CLAIM)["status"]["devices"])
+    assert operator.rules() == []
+
+
+@pytest.mark.parametrize("fate", ["deleted", "replaced", "deallocated"])
+def test_an_attacher_does_not_get_a_claim_that_has_ended(operator, fate):
+    operator.run(1)
+    if fate == "deallocated":
+        claim = operator.server.ok("GET", CLAIM)
+        operator.server.ok("PUT", f"{CLAIM}/status", claim | {"status": {}})
+    else:
+        operator.server.ok("DELETE", CLAIM)
+    if fate == "replaced":
+        operator.allocate()
+    with pytest.raises(api.RetryLater, match=r"claim default/c .* no longer has the device"):
+        operator.fabric.requests[-1].read_claims()
+
+
+@pytest.mark.parametrize("attach_only", [True, False])
+def test_only_the_clusters_operator_deletes_the_rules_of_other_drivers(
+    embedded_api, monkeypatch, attach_only
+):
+    operator = Operator(embedded_api)
+    flags = ["--attach-only", "--lease-name=own"] if attach_only else []
+    operator.settings = config.parse([f"--attacher={DRIVER}=delay", *flags])
+    monkeypatch.setattr(attacher_loader, "load", lambda *_: {DRIVER: operator.fabric})
+    attachments.setup(operator)
+    for driver in (DRIVER, OTHER_DRIVER):
+        expired = TemporaryTaint(device("gpu-0", driver), T0)
+        TaintRuleClient(operator.api, operator.path).create(expired)
+    operator.notice(RULES)
+    operator.run(1)
+    left = [rule["spec"]["deviceSelector"]["driver"] for rule in operator.rules()]
+    assert left == ([OTHER_DRIVER] if attach_only else [])
