@@ -9,7 +9,7 @@ from typing import Final
 from dra_core.errors import listed
 from dra_core.model.claims import AllocationResult, ClaimReference
 from dra_sandbox import processes
-from dra_sandbox.checks.outcomes import Failed, NotBound
+from dra_sandbox.checks.outcomes import Failed, NotBound, ParametersRefused
 from dra_sandbox.client import now
 from dra_sandbox.cluster import JSON
 from dra_sandbox.sandbox import Sandbox, SandboxFailed
@@ -20,6 +20,8 @@ CONTROLLER: Final = "controller"
 _TIMEOUT: Final = 10.0
 _FLAG: Final = "--controller (CONTROLLER in pytest)"
 _API: Final = "resource.k8s.io/v1"
+#: The reason of a condition while dra-operator's attacher refuses the claim's parameters.
+_INVALID_PARAMETERS: Final = "InvalidParameters"
 
 
 class BindingConditions:
@@ -98,6 +100,11 @@ class BindingConditions:
         self._handled |= claim.required - unmet
         if not unmet:
             return
+        if refusal := claim.parameter_error():
+            raise ParametersRefused(
+                f"the attacher refuses the claim ({refusal}); pass valid parameters with "
+                "--parameters (PARAMETERS in pytest)"
+            )
         self._controller_timeout = _TIMEOUT  # the run has failed, so let it end soon
         cause = self._controller_error() or claim.message_of(unmet)
         message = f"the controller did not set {_named(unmet)}"
@@ -122,7 +129,9 @@ class BindingConditions:
         """Wait for these conditions, and return those that are still not True."""
 
         def is_settled() -> bool:
-            return names.isdisjoint(claim.unmet()) or bool(self._controller_error())
+            if names.isdisjoint(claim.unmet()):
+                return True
+            return bool(self._controller_error() or claim.parameter_error())
 
         try:
             self._sandbox.wait("the binding conditions are True", is_settled, timeout)
@@ -171,6 +180,14 @@ class _ClaimConditions:
             for condition in status.get("conditions") or ():
                 if condition["type"] in names and condition["status"] != "True":
                     return str(condition.get("message") or "")
+        return ""
+
+    def parameter_error(self) -> str:
+        """Returns why the attacher refuses the claim's parameters, or "" if it does not."""
+        for status in self._statuses():
+            for condition in status.get("conditions") or ():
+                if condition.get("reason") == _INVALID_PARAMETERS:
+                    return str(condition.get("message") or _INVALID_PARAMETERS)
         return ""
 
     def set_true(self, names: set[str]) -> None:

@@ -28,6 +28,10 @@ class NotBound(Failed):
     """The binding conditions of a claim are not met, so the driver was not called for it."""
 
 
+class ParametersRefused(NotBound):
+    """The attacher finds a claim's parameters invalid."""
+
+
 class NotApplicable(DraError):
     """The message says what the driver or its devices lack for the check."""
 

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Callable
 from functools import partial
 
 from dra_core.names import DeviceName
 from dra_sandbox.checks import counts, harm, requests, traces
 from dra_sandbox.checks.claims import Claim, Request
-from dra_sandbox.checks.outcomes import CallFailed, Failed, NotApplicable
+from dra_sandbox.checks.outcomes import CallFailed, Failed, NotApplicable, ParametersRefused
 from dra_sandbox.checks.trial import Trial
 
 
@@ -56,20 +55,27 @@ def failed_prepare(trial: Trial) -> None:
             trial.allocate, Request("r0", first), Request("r1", second), config=config
         )
     has_failed = False
+    accepted = []
     for reason, allocate in attempts.items():
         event = f"a prepare that has failed for {reason}"
-        if _fail_and_clean_up(trial, allocate, event):
-            has_failed = True
-            claim = trial.allocate(Request("r0", device))
-            trial.prepare(claim, f"the next claim's prepare after {event}")
-            trial.end(claim)
+        try:
+            faulty = allocate()
+        except ParametersRefused:  # by the attacher, so no pod is bound and no prepare follows
+            trial.claims.delete_all()
+            continue
+        if not _fail_and_clean_up(trial, faulty, event):
+            accepted.append(reason)
+            continue
+        has_failed = True
+        claim = trial.allocate(Request("r0", device))
+        trial.prepare(claim, f"the next claim's prepare after {event}")
+        trial.end(claim)
     if not has_failed:
-        raise NotApplicable(f"no prepare fails: the driver accepts {' and '.join(attempts)}")
+        raise NotApplicable(f"no prepare fails: the driver accepts {' and '.join(accepted)}")
 
 
-def _fail_and_clean_up(trial: Trial, allocate: Callable[[], Claim], event: str) -> bool:
+def _fail_and_clean_up(trial: Trial, claim: Claim, event: str) -> bool:
     """Returns False if the driver accepts the claim. The kubelet retries, and then unprepares."""
-    claim = allocate()
     if not trial.refuses(claim):
         trial.end(claim)
         return False

@@ -10,6 +10,7 @@ from dra_testing.programs.command_line import dra
 
 DRIVER = """
 import threading, time
+from dataclasses import replace
 from dra_driver import api
 from dra_service.kube.client import ApiClient
 
@@ -77,6 +78,46 @@ class Confirms(Good):
 
 class Breaks(Good):
     OWN = "Broken"
+
+class Two(Good):
+    def pools(self):
+        (pool,) = super().pools()
+        (first,) = pool.devices
+        return [replace(pool, devices=(first, replace(first, name="dev-1")))]
+
+    def prepare(self, claim, results):
+        if any(result.device not in ("dev-0", "dev-1") for result in results):
+            raise api.UnknownDevice("it is gone")
+        return super().prepare(claim, results)
+"""
+ATTACHER = """
+from dataclasses import dataclass
+from dra_operator import api
+
+@dataclass
+class Parameters:
+    speed: str = "Low"
+
+class ReadsParameters:
+    EXTERNAL_CONDITIONS = ()
+
+    def __init__(self, context):
+        self.fabric = {}
+
+    def attach(self, request, timeout):
+        api.configuration(request.read_claims()[-1], request.results[-1], Parameters)
+        self.fabric[request.device] = api.Attachment(request.device, request.node, request.owner)
+        return api.AttachProgress(done=True)
+
+    def verify(self, request, timeout):
+        pass
+
+    def detach(self, device, owner, timeout):
+        self.fabric.pop(device, None)
+        return api.AttachProgress(done=True)
+
+    def list_attachments(self, timeout):
+        return list(self.fabric.values())
 """
 PROJECT = """
 from dra_sandbox.conformance import Conformance
@@ -95,12 +136,10 @@ def _driver(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
 
 
-def run(variant, *flags):
-    """Returns the exit status, and the results of prepare, unprepare and two-shares."""
+def run(variant, *flags, only="prepare,unprepare,two-shares"):
+    """Returns the exit status, and the results of the checks."""
     driver = sys.executable, "-m", "dra_driver", f"--profile=bound:{variant}"
-    done = dra(
-        "conformance", "-o=json", "--only=prepare,unprepare,two-shares", *flags, "--", *driver
-    )
+    done = dra("conformance", "-o=json", f"--only={only}", *flags, "--", *driver)
     assert done.status < 2, done.err
     results = [f"{item['outcome']} {item['message']}".strip() for item in done.json()["checks"]]
     return done.status, results
@@ -148,6 +187,17 @@ def test_a_failure_condition_is_not_overridden():
 @pytest.mark.slow
 def test_the_operator_can_be_the_controller():
     assert run("Good", f"{OPERATOR} --attacher my.example.com=delay") == (0, ["passed"] * 3)
+
+
+@pytest.mark.slow
+def test_an_attacher_may_refuse_invalid_parameters_but_not_those_of_the_run(tmp_path):
+    (tmp_path / "attacher.py").write_text(ATTACHER)
+    controller = f"{OPERATOR} --attacher my.example.com=attacher:ReadsParameters"
+    assert run("Two", controller, only="failed-prepare,unprepare") == (0, ["passed"] * 2)
+
+    status, (result,) = run("Two", controller, "--parameters={speed: [1]}", only="prepare")
+    assert result.startswith("failed the attacher refuses the claim (invalid parameters")
+    assert status == 1
 
 
 @pytest.mark.parametrize(
