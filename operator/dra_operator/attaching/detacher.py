@@ -71,7 +71,7 @@ class Detacher:
         if not progress.done:
             return Again.after(self._limits.poll)
         with self._lock:
-            if record.attachment is not None:
+            if record.has_had_device:
                 self._holds.note_detached(record.device)
             self._forget_attachment(record)
         return Again.on_change()

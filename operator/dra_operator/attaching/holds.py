@@ -127,6 +127,9 @@ class Holds:
             if uid in self._rules and device not in attached:
                 self._ended.add(uid)
 
+    def has_listed(self, driver: str) -> bool:
+        return driver in self._listed
+
     def note_detached(self, device: DeviceId) -> None:
         self._ended.update(self._rules_by_device.get(device, ()))
 
@@ -140,7 +143,9 @@ class Holds:
         for record in records:
             if record.device in drained and record.delays_drain:
                 self._wanted.add(record.device)
-            if record.detaching_since == NEVER:
+            elif self.has_rule(record.device) and _is_about_to_detach(record):
+                self._detaching.add(record.device)
+            if not record.is_detaching:
                 continue
             self._detaching.add(record.device)
             slow_at = record.detaching_since + self._limits.slow_detach
@@ -230,3 +235,8 @@ class Holds:
             any(tolerates(toleration, taint) for toleration in result.tolerations)
             for result in target.results
         )
+
+
+def _is_about_to_detach(record: AttachmentRecord) -> bool:
+    """Returns whether a new leader has yet to continue the detach of an allocated device."""
+    return record.listed and (record.has_failed or record.has_leftover)

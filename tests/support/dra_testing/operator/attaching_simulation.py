@@ -373,6 +373,8 @@ class SimulationHarness:
         self._held_back: list[tuple[str, object]] = []
         #: By UID of a claim.
         self.evicting_taints: dict[str, str] = {}
+        #: The UIDs of the claims whose pod is bound.
+        self.bound: set[str] = set()
         #: The rules of drains, by UID.
         self.drains: dict[str, DeviceTaintRule] = {}
         self.submitted: deque[Callable[[], None]] = deque()
@@ -390,6 +392,7 @@ class SimulationHarness:
             submit_for=lambda _, work: self.submitted.append(work),
             submit=self.submitted.append,
             evicting_taint=lambda uid: self.evicting_taints.get(uid, ""),
+            has_bound_pod=lambda uid: uid in self.bound,
             may_write=lambda: self.leading,
             wake=self._wake,
         )

@@ -255,14 +255,61 @@ def test_attach_is_not_called_before_the_detach_is_done(harness, name, node, is_
     assert harness.fabric.attached(GPU) == [(uid, node)]
 
 
-def test_a_new_leader_that_cannot_list_reads_the_detach_from_the_claim(harness):
+@pytest.mark.parametrize("is_seen", [True, False], ids=["allocation seen", "unseen"])
+def test_a_new_leader_that_cannot_list_finishes_the_detach_first(harness, is_seen):
     end_a_claim(harness, 2)
     harness.server.allocate("first", TOLERANT)
-    harness.run(2)
+    if is_seen:
+        harness.run(2)
     harness.fabric.list_attachments = Mock(side_effect=RetryLater("no response"))
     harness.restart()
     harness.run(60)
     assert attach_calls(harness) == []
+
+
+@pytest.mark.parametrize("seconds", [1, 600], ids=["before the deadline", "after it"])
+@pytest.mark.parametrize("is_down", [True, False], ids=["operator down", "running"])
+def test_a_bound_pod_keeps_its_device_if_its_conditions_are_erased(harness, is_down, seconds):
+    uid = use(harness)
+    harness.bound.add(uid)
+    harness.restart()
+    harness.run(seconds)
+    harness.server.claims[uid].conditions.clear()
+    harness.server.touch(uid)
+    if is_down:
+        harness.restart()
+    harness.run(30)
+    assert harness.fabric.wipes == {}
+    assert harness.server.status(uid, GPU, READY) == "True"
+
+
+def test_the_failing_detach_of_a_claim_that_was_turned_away_affects_no_other(harness):
+    use(harness, "running", result("gpu-0", share="a"))
+    harness.fabric.detach = Mock(side_effect=RetryLater("node-2 is unreachable"))
+    away = harness.server.allocate("away", result("gpu-0", share="b"), node="node-2")
+    harness.run(2)
+    harness.server.deallocate(away)
+    harness.run(70)
+    assert harness.held() == []
+    use(harness, "later", result("gpu-0", share="c"))
+
+
+def test_a_device_is_not_blamed_for_the_time_that_its_wipe_took(harness):
+    harness.fabric.wipe_seconds = 450
+    end_a_claim(harness)
+    harness.fabric.latency = 120
+    uid = harness.server.allocate("second", TOLERANT)
+    harness.run(541)
+    assert harness.server.reason(uid, GPU, FAILED) == "AttachedForOtherClaim"
+
+
+def test_a_new_leader_keeps_the_hold_of_a_device_that_its_claim_has_got_again(harness):
+    end_a_claim(harness, 80)
+    harness.server.allocate("first", TOLERANT)
+    rules = dict(harness.server.rules)
+    harness.restart()
+    harness.run(5)
+    assert harness.server.rules == rules
 
 
 def test_a_new_leader_that_cannot_list_still_attaches(harness):
