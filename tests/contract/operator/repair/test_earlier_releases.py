@@ -6,15 +6,17 @@ import os
 import pickle
 import subprocess
 import sys
+from pathlib import Path
 from unittest import mock
 
 import pytest
 
 from dra_core.model import reduced
+from dra_core.repair.repair_states import Phase
 from dra_core.wire.pods import condition_of
 from dra_testing.programs.earlier_release import PREVIOUS, since, unpack_or_skip
-from dra_testing.repair import card_simulation
-from dra_testing.repair.fleet_simulation import CLIENTS, FleetSimulation
+from dra_testing.repair import card_simulation, wait_cycles
+from dra_testing.repair.fleet_simulation import CLIENTS, HOUR, FleetSimulation
 from dra_testing.repair.xids import DOUBLE_BIT_ECC_ERROR, FALLEN_OFF_THE_BUS
 
 pytestmark = pytest.mark.slow
@@ -32,6 +34,15 @@ FleetSimulation.tainted_devices = FleetSimulation.held
 FleetSimulation.nodes_needing_reboot = lambda self: self.asking()
 """
 SIMULATION = "from dra_testing.repair.fleet_simulation import FleetSimulation"
+#: The last release whose repairs could wait for each other.
+BEFORE_WAIT_ORDER = "1838eb98"
+#: Its simulation lacks pods that hang, so it gets the modules that it lacks from this tree.
+WITH_WAIT_CYCLES = f"""
+import dra_testing.repair
+dra_testing.repair.__path__.append({str(Path(wait_cycles.__file__).parent)!r})
+from dra_testing.repair import wait_cycles
+FleetSimulation = wait_cycles.fleet
+"""
 #: Runs with the code of the release.
 RELEASED = """
 import itertools, pickle, sys
@@ -63,9 +74,9 @@ def runner_of(release, root):
     environment = os.environ | {"PYTHONPATH": ":".join(str(root / name) for name in folders)}
     file = root / "cluster.pickle"
     has_former_names = (root / "tests/support/dra_testing/fleet_world.py").exists()
-    simulation = FORMER_SIMULATION if has_former_names else SIMULATION
+    own_simulation = FORMER_SIMULATION if has_former_names else SIMULATION
 
-    def run(cluster, statements):
+    def run(cluster, statements, simulation=own_simulation):
         state = {key: value for key, value in vars(cluster).items() if key not in OWN}
         file.write_bytes(pickle.dumps((state, next(cluster._numbers))))
         command = [sys.executable, "-c", RELEASED, file, statements, simulation]
@@ -169,3 +180,38 @@ def test_a_node_that_waits_for_its_reboot_gets_one_and_each_card_its_test(releas
         released(PREVIOUS)(cluster, boot)
     assert cluster.outcomes() == ["Returned"] * 3
     assert (len(cluster.reboot_requests), len(cluster.tested), cluster.violations) == (1, 3, [])
+
+
+@pytest.mark.parametrize("name", wait_cycles.CYCLES)
+def test_a_repair_that_is_stuck_goes_on_after_an_upgrade(released, name):
+    cycle = wait_cycles.CYCLES[name]
+    cluster = wait_cycles.fleet(**cycle.options)
+    statements = f"wait_cycles.CYCLES[{name!r}].history(cluster); wait_cycles.run_fairly(cluster)"
+    released(BEFORE_WAIT_ORDER)(cluster, statements, WITH_WAIT_CYCLES)
+    assert cluster.seconds > 3 * HOUR
+    assert wait_cycles.running_or_failed(cluster)
+    wait_cycles.run_fairly(cluster)
+    wait_cycles.check_ended(cluster, cycle)
+
+
+@pytest.mark.parametrize(
+    "name", ["the older repair needs a reboot", "the older repair needs the place"]
+)
+def test_a_repair_that_has_stopped_behind_a_failed_one_goes_on_after_a_rollback(released, name):
+    cycle = wait_cycles.CYCLES[name]
+    cluster = wait_cycles.fleet(**cycle.options)
+    cycle.history(cluster)
+    cluster.until(lambda: wait_cycles.repair_of(cluster, "gpu-1").phase is Phase.FAILED)
+    released(BEFORE_WAIT_ORDER)(cluster, "wait_cycles.run_fairly(cluster)", WITH_WAIT_CYCLES)
+    wait_cycles.check_ended(cluster, cycle)
+    assert cluster.violations == []
+
+
+def test_a_restart_that_has_ended_in_a_dry_run_is_not_repeated_after_a_rollback(released):
+    cluster = wait_cycles.fleet()
+    wait_cycles.begin_restart(cluster)
+    cluster.edit("p", dryRun=True)
+    cluster.until(lambda: cluster.outcomes() == ["Testing"])
+    statements = "cluster.edit('p', dryRun=False); cluster.run_until_outcomes('Returned')"
+    released(BEFORE_WAIT_ORDER)(cluster, statements, WITH_WAIT_CYCLES)
+    assert (len(cluster.stopped), len(cluster.tested)) == (1, 1)
