@@ -68,6 +68,13 @@ class Latch:
     def card(self) -> Selector:
         return self.holds[0]
 
+    @property
+    def began_at(self) -> datetime:
+        """When the fault began: by its source if that is known, or else when it was first seen."""
+        if self.latest == times.FIRST:
+            return self.since
+        return min(self.since, self.latest)
+
     def is_dismissed(self, annotation: str, now: datetime) -> bool:
         """Returns whether the annotation names this latch, or a past time at which it existed."""
         try:

@@ -93,8 +93,8 @@ class Latches:
                 target=Target(device, names, latch.holds, uuid, latch.node, runs_pods=False),
                 first=symptom_of(latch),
                 symptoms=(symptom_of(latch),),
-                failed={fleet.card_key(device, uuid): latch.since},
-                due_in=(latch.since - now).total_seconds() + fleet.spec.min_fault_seconds,
+                failed={fleet.card_key(device, uuid): latch.began_at},
+                due_in=(latch.began_at - now).total_seconds() + fleet.spec.min_fault_seconds,
             )
 
 
@@ -257,7 +257,7 @@ def _merged(known: Sequence[Latch], noted: Iterable[Latch], fleet: Fleet) -> lis
 
 def symptom_of(latch: Latch) -> Symptom:
     return Symptom(
-        since=latch.since,
+        since=latch.began_at,
         device=latch.device,
         text=latch.fault,
         from_pods=latch.from_pods,

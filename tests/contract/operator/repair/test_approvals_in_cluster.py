@@ -191,16 +191,8 @@ class Node(EvictionHarness):
         return dra(*arguments, f"--kubeconfig={self.cluster.kubeconfig}")
 
     def approve(self, card, *flags):
-        """Does not wait for the repair.
-
-        The time of a fault can still change just after its card is listed. ``dra`` then approves
-        nothing, and says to run the command again.
-        """
-        command = ("repair", "start", card, "--yes", "--timeout=1s", *flags)
-        result = self.dra(*command)
-        if "no longer waits for approval as shown" in result.err:
-            return self.dra(*command)
-        return result
+        """Does not wait for the repair."""
+        return self.dra("repair", "start", card, "--yes", "--timeout=1s", *flags)
 
     def records(self):
         return list(map(DeviceRepair, self.cluster.api("GET", device_repair.PATH)["items"]))
