@@ -27,6 +27,7 @@ from dra_cli.doctor import (
     unpublished_devices,
     unready_drivers,
     unused_device_faults,
+    vanished_cards,
 )
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import ApiFacts, View
@@ -78,6 +79,7 @@ CHECKS: Final = (
     Check(orphaned_rules.find, "rules without their maintenance", since=2),
     Check(components.policies, "repair policies that are not ready", since=2),
     Check(repairs.stopped, "repairs that wait for a person", since=2),
+    Check(vanished_cards.find, "failed cards that are not published", since=2),
     Check(repairs.pauses, "nodes that a repair has paused", since=2),
     Check(repair_leftovers.guards, "guards that no operator will delete", ("Pod",), since=2),
     Check(reboots.needed, "nodes that need a reboot"),

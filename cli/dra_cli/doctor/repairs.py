@@ -9,6 +9,8 @@ from typing import Final
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.lost_gpus import LostGpus
 from dra_cli.doctor.view import View
+from dra_cli.doctor.waiting_repairs import WaitingRepairs
+from dra_core import times
 from dra_core.cluster import repair_phases
 from dra_core.cluster.snapshot import key_of
 from dra_core.cluster.unapproved_cards import UnapprovedCards
@@ -27,8 +29,9 @@ _CONDITIONS: Final = {"CardMoved": Code.CARD_MOVED, "ResetHangs": Code.RESET_HAN
 
 
 def stopped(view: View) -> Iterator[Finding]:
-    """Reports blocked policies, and repairs that have failed or lost their policy or card."""
+    """Reports blocked policies, and repairs that wait, have failed, or lack a policy or card."""
     lost_gpus = LostGpus(view)
+    waiting = WaitingRepairs(view.cluster)
     yield from _policies(view, lost_gpus)
     unpublished = {repair.name for repair in repair_phases.unpublished(view.cluster)}
     paused = repair_phases.paused_nodes(view.cluster)
@@ -47,10 +50,17 @@ def stopped(view: View) -> Iterator[Finding]:
             text = f"{repair.title} {state}: {repair_steps.without_advice(repair.message)}"
             if repair.needs_person:
                 text += f"; {repair.needs_person}"
-            advice = repair_waits.next_step(repair)
+            if delay := waiting.retry_delay(repair):
+                text += f"; {delay}"
+            advice = waiting.advice_for_retry(repair) or repair_waits.next_step(repair)
             if not repair.needs_reboot or repair_waits.is_broken(repair):
                 advice = lost_gpus.before(advice, [repair.device, *repair.device_ids])
             yield Finding(Code.REPAIR_FAILED, subject, text, advice)
+        elif wait := waiting.long_wait(repair):
+            state = "is not published, and has" if repair.name in unpublished else "has"
+            since = times.text(repair.since)
+            text = f"{repair.title} {state} been in phase {repair.phase.value} since {since}"
+            yield Finding(Code.REPAIR_STUCK, subject, f"{text}: {wait.cause}", wait.advice)
         elif repair.name in unpublished and not is_driver_stopped:
             text = f"{repair.title} is not published, in phase {repair.phase.value}"
             yield Finding(Code.CARD_UNPUBLISHED, subject, text)

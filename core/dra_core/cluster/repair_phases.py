@@ -62,10 +62,11 @@ def without_policy(cluster: ClusterSnapshot) -> Iterator[tuple[Repair, str]]:
 
 def _of_policies(cluster: ClusterSnapshot) -> Iterator[Repair]:
     for policy in cluster.objects.get("DeviceRepairPolicy", {}).values():
-        yield from _of_policy(policy)
+        yield from of_policy(policy)
 
 
-def _of_policy(policy: JSON) -> Iterator[Repair]:
+def of_policy(policy: JSON) -> Iterator[Repair]:
+    """Yields the repairs of one policy that keep a card out of service."""
     for item in (policy.get("status") or {}).get("repairs") or ():
         try:
             repair = Repair.read(item)
@@ -87,7 +88,7 @@ def devices_in_repair(cluster: ClusterSnapshot) -> set[DeviceId]:
         if status.get(waiting_cards.FIELD) or status.get("waiting"):
             devices.update(card.device for card in waiting_cards.of_policy(policy))
             maintenances.update(latch["name"] for latch in status.get("latched") or ())
-        for repair in _of_policy(policy):
+        for repair in of_policy(policy):
             devices |= repair.device_ids
             maintenances.add(repair.name)
     # The rules also name twins, virtual functions and the partitions of a waiting card.

@@ -61,6 +61,16 @@ def without_repair(observed: Observed, plan: Plan) -> Iterator[Latch]:
             yield latch
 
 
+def of_vanished_cards(observed: Observed, plan: Plan) -> Iterator[Latch]:
+    """Yields the latches whose card is not published, and has no repair of any policy."""
+    in_repair = {item for r in observed.other_repairs if r.is_out for item in r.selectors}
+    for latch in without_repair(observed, plan):
+        if latch.node_deleted or latch.card in in_repair or observed.fleet.among([latch.card]):
+            continue
+        if any(item.has_names_of(latch.device) for item in observed.spec.selectors):
+            yield latch
+
+
 def to_cordon(observed: Observed, plan: Plan) -> tuple[Latch, ...]:
     """Returns the latches that need a cordon now. A latch must be in the stored status first."""
     if plan.dry_run or plan.mass_fault.holds:
