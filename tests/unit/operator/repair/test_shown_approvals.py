@@ -101,6 +101,19 @@ def test_a_member_of_the_group_that_was_unpublished_at_the_fault_is_shown():
     assert cluster.violations == []
 
 
+def test_a_member_that_is_back_before_the_operator_has_seen_it_is_shown():
+    cluster = fleet(has_boards=True)
+    (pod,) = on_its_board(cluster)
+    stranger = cluster.schedule(cluster.cards[2])
+    cluster.cards[1].published = False
+    cluster.wait(5)
+    fail(cluster, cluster.cards[0])
+    cluster.cards[1].published = True
+    preview = start(cluster, "--dry-run").out
+    assert f"pod default/{pod}: would be evicted" in preview
+    assert f"default/{stranger}" not in preview
+
+
 def test_a_member_that_is_back_while_the_card_is_unpublished_is_shown():
     cluster = fleet(has_boards=True)
     card, member, _ = cluster.cards
