@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Final
 
 from dra_cli.doctor.findings import Code, Finding
 from dra_cli.doctor.view import View
+from dra_cli.doctor.waiting_repairs import DELAYED_AFTER
 from dra_core import times
 from dra_core.cluster import repair_phases
 from dra_core.cluster.snapshot import ClusterSnapshot
@@ -17,9 +17,6 @@ from dra_core.repair.latches import DISMISSED, Latch
 from dra_core.repair.repair_states import PolicyPhase, Remedy
 from dra_core.wire import JSON
 from dra_core.wire.pods import status_of
-
-#: Seconds after which the alert DeviceRepairsDelayed reports a fault without a repair.
-DELAYED_AFTER: Final = 24 * 3600
 
 
 def find(view: View) -> Iterator[Finding]:

@@ -14,6 +14,8 @@ from dra_core.wire.pods import status_of
 
 #: Seconds in one phase after which the alert DeviceRepairsStuck fires.
 STUCK_AFTER: Final = 75 * 60
+#: Seconds after which the alert DeviceRepairsDelayed fires for a repair that cannot start or end.
+DELAYED_AFTER: Final = 24 * 3600
 
 
 class LongWait(NamedTuple):
@@ -41,14 +43,21 @@ class WaitingRepairs:
 
     def long_wait(self, repair: Repair) -> LongWait | None:
         """Returns the wait of a repair that is not Failed, once it is old enough for its alert."""
-        if self._cluster.now < times.add_seconds(repair.since, STUCK_AFTER):
+        now = self._cluster.now
+        is_stuck = now >= times.add_seconds(repair.since, STUCK_AFTER)
+        # Each retry begins its phases anew.
+        trouble_since = repair.retry.trouble_since or now
+        if not (is_stuck or now >= times.add_seconds(trouble_since, DELAYED_AFTER)):
             return None
         if suspension := self._suspension(repair):
             return suspension
         has_running_pod = repair.pod.started_at and not repair.waiting_since
         if not repair.message or (has_running_pod and not self._holder(repair)):
             return None
-        return LongWait(repair.message, self._advice(repair))
+        cause = repair.message
+        if not is_stuck:
+            cause += f"; it has been retried since {times.text(trouble_since)}"
+        return LongWait(cause, self._advice(repair))
 
     def retry_delay(self, repair: Repair) -> str:
         """Returns what the policy's status says about a retry that is overdue, or ""."""
@@ -90,6 +99,9 @@ class WaitingRepairs:
     def _advice(self, repair: Repair) -> str:
         if holder := self._holder(repair):
             return self._advice_for_holder(holder)
+        neighbour = self._busy_neighbour(repair)
+        if neighbour and neighbour.pod_name in repair.message:
+            return self._advice_for_repair(neighbour)
         if repair.waiting_since:
             return "mend the cause; otherwise the wait ends after the policy's waitTimeout"
         if repair.phase is Phase.DRAINING:
@@ -97,9 +109,7 @@ class WaitingRepairs:
                 "let the card's pods end, or their PodDisruptionBudget allow an eviction; see "
                 f"kubectl describe devicemaintenance {repair.name}"
             )
-        if neighbour := self._busy_neighbour(repair):
-            return self._advice_for_repair(neighbour)
-        return ""
+        return self._advice_for_repair(neighbour) if neighbour else ""
 
     def _holder(self, repair: Repair) -> str:
         """Returns the DeviceMaintenance of somebody else that the repair says it waits for."""

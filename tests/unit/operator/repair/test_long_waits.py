@@ -2,8 +2,8 @@
 
 import pytest
 
-from dra_cli.doctor.vanished_cards import DELAYED_AFTER
-from dra_cli.doctor.waiting_repairs import STUCK_AFTER
+from dra_cli.doctor.waiting_repairs import DELAYED_AFTER, STUCK_AFTER
+from dra_core.repair.repair_states import Phase
 from dra_testing.repair import wait_cycles
 from dra_testing.repair.fleet_simulation import DAY, HOUR
 from dra_testing.repair.wait_checks import alerts, doctor
@@ -151,6 +151,21 @@ def test_doctor_names_the_failed_repair_for_which_a_retry_waits():
     (finding,) = (item for item in doctor(cluster) if item.subject == subject)
     assert f"its retry waits: waits while DeviceMaintenance {older} has the card" in finding.text
     assert finding.fix.startswith(f"it goes on after DeviceRepair {older}")
+
+
+def test_doctor_names_a_repair_during_a_retry_after_a_day_of_retries():
+    cluster = fleet()
+    wait_cycles.begin_reset(cluster)
+    cluster.hanging.add(cluster.cards[0])
+    wait_cycles.fail_card_beside_dry_run(cluster)
+    cluster.wait(HOUR)
+    cluster.seconds += DAY
+    cluster.wait(60)
+    repair = repair_of(cluster, "gpu-2")
+    assert repair.phase is Phase.RESTARTING
+    (finding,) = (item for item in doctor(cluster) if item.subject.endswith(repair.name))
+    assert "it has been retried since" in finding.text
+    assert "set spec.dryRun to false in DeviceRepairPolicy p" in finding.fix
 
 
 @pytest.mark.parametrize("test_seconds", [0, 2 * HOUR], ids=["a short test", "a long test"])
