@@ -166,6 +166,9 @@ class _Waits:
         if "not published" in words and self._has_pod_on_unpublished_card(repair.node):
             return [PERSON]  # nothing tells that the device is no part of the repair's card
         # The repair waits for the reboot of its node, or for what only that would end.
+        has_unkillable_client = any(node == repair.node for node, _ in self._cluster.unkillable)
+        if "is not ready" in words and has_unkillable_client:
+            return self._of_reboot(repair, on_node)
         if repair.needs_reboot or re.search("reboots for|terminating", words):
             return self._of_reboot(repair, on_node)
         return []
