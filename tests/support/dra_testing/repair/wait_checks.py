@@ -16,6 +16,7 @@ from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control import maintenance
 from dra_core.repair import device_repair, repair_policy
 from dra_core.repair.repair_states import Phase
+from dra_core.repair.repair_waits import is_broken
 from dra_core.wire.pods import has_ended
 from dra_testing.repair.fleet_simulation import DAY
 from dra_testing.repair.record_store import copied
@@ -160,7 +161,7 @@ class _Waits:
     def _of_failed(self, repair, words, on_node):
         if "has not come within a day" in words:  # in a fair world, it was never requested
             return []
-        is_final = repair.has_verdict and (not repair.needs_reboot or "replace the card" in words)
+        is_final = repair.has_verdict and (not repair.needs_reboot or is_broken(repair))
         if repair.needs_person or is_final:
             return [PERSON]
         if "not published" in words and self._has_pod_on_unpublished_card(repair.node):

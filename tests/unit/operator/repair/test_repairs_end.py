@@ -174,6 +174,9 @@ class History:
         cluster.report_xid(card, xid)
         if rng.random() < 0.3:  # the driver drops the card, and finds any other again
             self.log.append("  it leaves its slice")
+            is_policy_new = not all(policy.status for policy in cluster.read_policies())
+            if is_policy_new and card in cluster.lost:  # or no operator could know that it is lost
+                cluster.run(1)
             for other in cluster.cards:
                 other.published = other is not card
 
