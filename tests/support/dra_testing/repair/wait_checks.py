@@ -158,7 +158,7 @@ class _Waits:
             self.falsehoods.append(f"FALSE pod {name} is awaited, but has ended")
         return [other.name for other in on_node if name.startswith(other.name)]
 
-    def _of_failed(self, repair, words, on_node):
+    def _of_failed(self, repair, words, on_node):  # noqa: PLR0911 - as in `awaited`
         if "has not come within a day" in words:  # in a fair world, it was never requested
             return []
         is_final = repair.has_verdict and (not repair.needs_reboot or is_broken(repair))
@@ -167,6 +167,8 @@ class _Waits:
         if "not published" in words and self._has_pod_on_unpublished_card(repair.node):
             return [PERSON]  # nothing tells that the device is no part of the repair's card
         # The repair waits for the reboot of its node, or for what only that would end.
+        if "not published" in words and not self._cluster.is_monitored(repair.node):
+            return self._of_reboot(repair, on_node)
         has_unkillable_client = any(node == repair.node for node, _ in self._cluster.unkillable)
         if "is not ready" in words and has_unkillable_client:
             return self._of_reboot(repair, on_node)
