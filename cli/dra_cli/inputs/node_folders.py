@@ -30,7 +30,7 @@ def read(kubelet_root: Path, cdi: Sequence[Path]) -> NodeFolders:
     plugins = kubelet_root / "plugins"
     sockets = [*registry.glob("*.sock"), *plugins.glob("*/dra*.sock")]
     sockets += kubelet_root.glob(f"*/{KUBELET_SOCKET}")
-    specs = [path for folder in cdi for path in sorted(folder.glob("*")) if path.is_file()]
+    specs = [path for folder in cdi for path in sorted(folder.glob("*")) if not path.is_dir()]
     records = _read_each(plugins.glob("*/claims/*.*"), Path.read_bytes)
     state = _read_each([kubelet_root / "dra_manager_state"], Path.read_bytes)
     return NodeFolders(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import stat
 from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
 from pathlib import Path
@@ -29,6 +30,8 @@ _TEXT: Final = "tag:yaml.org,2002:str"
 
 def read(path: Path) -> Any:
     """Like :func:`parse`, which it calls unless the file is too large. Also raises OSError."""
+    if not stat.S_ISREG(path.stat().st_mode):
+        raise ValueError("it is not a regular file")  # reading a pipe would block
     try:
         return parse(limited_files.read(path, input_limits.MAX_CONFIG_SIZE))
     except limited_files.FileTooLarge as error:

@@ -45,7 +45,7 @@ def test_it_lists_devices_of_cdi_specs(tmp_path: Path) -> None:
     status, output, errors = dra("host", "list", "-f", str(file), "--cdi", str(specs), sysfs)
     assert ["gpu-0", "2", "nvidia.com/gpu=0"] in [line.split() for line in output.splitlines()]
     assert status == 1
-    assert errors.startswith(f"dra: CDI spec {specs / 'damaged.json'}: not valid: it needs 'kind'")
+    assert errors.startswith(f"dra: CDI spec {specs / 'damaged.json'}: not valid: it lacks the")
 
 
 def test_classes_need_a_file() -> None:

@@ -18,7 +18,7 @@ ADDRESSES = {
     "e": "0000:7a:00.0",
 }
 MODEL = "NVIDIA H100 80GB HBM3"
-RECIPE = 'sets: {gpu: {cdi: "nvidia.com/gpu=*"}}'
+RECIPE = 'sets: {gpu: {cdi: "nvidia.com/gpu=*", unplugged: {evictAfter: 10m}}}'
 _TIMES = itertools.count(1)
 
 
