@@ -11,6 +11,7 @@ from dra_cli.doctor.waiting_repairs import DELAYED_AFTER
 from dra_core import times
 from dra_core.cluster import repair_phases
 from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.control.maintenance import Selector
 from dra_core.pools.cards import cards
 from dra_core.repair import waiting_cards
 from dra_core.repair.latches import DISMISSED, Latch
@@ -24,13 +25,17 @@ def find(view: View) -> Iterator[Finding]:
     cluster = view.cluster
     if not cluster.knows("ResourceSlice"):
         return
-    in_repair = {item for r in repair_phases.out_of_service(cluster) for item in r.selectors}
+    repairs = list(repair_phases.out_of_service(cluster))
+    in_repair = {item for repair in repairs for item in repair.selectors}
+    without_driver = {repair.node for repair in repairs if repair.stops_driver}
     for (_, name), policy in cluster.objects.get("DeviceRepairPolicy", {}).items():
         if status_of(policy).get("phase") == PolicyPhase.DRY_RUN:
             continue
         unapproved = {card.holds[0] for card in waiting_cards.of_policy(policy)}
         for latch in _latches(policy):
             if latch.card in in_repair or latch.card in unapproved:  # these have other findings
+                continue
+            if latch.node in without_driver or not _is_selected(latch, policy):
                 continue
             is_delayed = cluster.now >= times.add_seconds(latch.since, DELAYED_AFTER)
             if is_delayed and not latch.node_deleted and not _is_published(latch, cluster):
@@ -42,6 +47,12 @@ def _latches(policy: JSON) -> Iterator[Latch]:
     for item in status_of(policy).get("latched") or ():
         with suppress(LookupError, TypeError, ValueError):
             yield Latch.read(item)
+
+
+def _is_selected(latch: Latch, policy: JSON) -> bool:
+    """Returns whether the policy may still select the card. A snapshot lacks its selectors."""
+    items = (policy.get("spec") or {}).get("devices") or [{}]
+    return any(Selector.read(item).has_names_of(latch.device) for item in items)
 
 
 def _is_published(latch: Latch, cluster: ClusterSnapshot) -> bool:

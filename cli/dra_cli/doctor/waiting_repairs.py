@@ -90,10 +90,13 @@ class WaitingRepairs:
                 f"dra uncordon --name {repair.name}"
             )
             return LongWait(f"it is suspended, since {policy} is a dry run", advice)
-        # A policy that only lacks a template is Refused too, but its repairs still time out.
+        # A policy that only lacks a template is Refused too, and its repairs go on waiting.
         if status.get("phase") == PolicyPhase.REFUSED and not repair.waiting_since:
             cause = f"{policy} is refused: {status.get('message', '')}"
-            return LongWait(cause, f"correct {policy}; the repair then goes on by itself")
+            if repair.phase is Phase.DRAINING and repair.message:
+                advice = f"correct {policy}, and {_drain_advice(repair)}"
+                return LongWait(f"{repair.message}; {cause}", advice)
+            return LongWait(cause, f"correct {policy}")
         return None
 
     def _advice(self, repair: Repair) -> str:
@@ -105,10 +108,7 @@ class WaitingRepairs:
         if repair.waiting_since:
             return "mend the cause; otherwise the wait ends after the policy's waitTimeout"
         if repair.phase is Phase.DRAINING:
-            return (
-                "let the card's pods end, or their PodDisruptionBudget allow an eviction; see "
-                f"kubectl describe devicemaintenance {repair.name}"
-            )
+            return _drain_advice(repair)
         return self._advice_for_repair(neighbour) if neighbour else ""
 
     def _holder(self, repair: Repair) -> str:
@@ -137,3 +137,10 @@ class WaitingRepairs:
             if is_neighbour and (other.restart.driver_pod_uid or other.pod.uid):
                 return other
         return None
+
+
+def _drain_advice(repair: Repair) -> str:
+    return (
+        "let the card's pods end, or their PodDisruptionBudget allow an eviction; see "
+        f"kubectl describe devicemaintenance {repair.name}"
+    )

@@ -64,7 +64,11 @@ def without_repair(observed: Observed, plan: Plan) -> Iterator[Latch]:
 def of_vanished_cards(observed: Observed, plan: Plan) -> Iterator[Latch]:
     """Yields the latches whose card is not published, and has no repair of any policy."""
     in_repair = {item for r in observed.other_repairs if r.is_out for item in r.selectors}
+    repairs = (*observed.policy.repairs, *observed.other_repairs)
+    without_driver = {repair.node for repair in repairs if repair.stops_driver}
     for latch in without_repair(observed, plan):
+        if latch.node in without_driver:
+            continue
         if latch.node_deleted or latch.card in in_repair or observed.fleet.among([latch.card]):
             continue
         if any(item.has_names_of(latch.device) for item in observed.spec.selectors):

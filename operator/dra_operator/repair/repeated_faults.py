@@ -80,7 +80,7 @@ def _fault_count(past: Sequence[DeviceRepair], policy: str, began_at: datetime) 
 
 def _is_lost_approval(record: DeviceRepair, began_at: datetime) -> bool:
     """Returns whether the record is of the same fault, and never started, as after a restore."""
-    is_same_fault = record.time == began_at.replace(microsecond=0)
+    is_same_fault = record.closed_at >= began_at.replace(microsecond=0)
     return is_same_fault and record.phase == Outcome.CANCELLED and not record.progress
 
 

@@ -4,6 +4,7 @@ import pytest
 
 from dra_cli.commands.drain import questions
 from dra_testing.repair.approval_simulation import ApprovingFleet
+from dra_testing.repair.wait_cycles import fleet
 from dra_testing.repair.xids import DOUBLE_BIT_ECC_ERROR, FALLEN_OFF_THE_BUS
 
 HARMLESS_XID = 13
@@ -75,3 +76,19 @@ def test_an_approval_is_refused_if_the_card_or_its_fault_is_another(change, monk
     result = approve_during(change, cluster, monkeypatch)
     assert "no longer waits for approval as shown" in result.err
     assert cluster.permitted == set()
+
+
+def test_a_repeated_xid_counts_once_if_a_restore_cancels_its_approval():
+    limit = {"count": 2, "days": 30}
+    cluster = fleet(requireApproval=True, maxUnavailable=0, repeatedFaults=limit)
+    for _ in range(2):
+        repeat_xid(cluster)
+        cluster.wait(30)
+    cluster.run_command(*cluster.awaiting(), "--yes")
+    cluster.run(5)
+    cluster.restore()
+    cluster.wait(300)
+    cluster.change(maxUnavailable=1)
+    cluster.run_command(*cluster.awaiting(), "--yes")
+    cluster.wait(300)
+    assert cluster.outcomes()[-1] == "Returned"

@@ -61,6 +61,24 @@ def test_doctors_command_dismisses_only_the_fault_of_the_removed_card():
     assert [latch["device"] for latch in cluster.status["latched"]] == ["gpu-1"]
 
 
+def test_a_card_has_not_vanished_while_a_neighbours_repair_stops_the_driver():
+    cluster = fleet(requireApproval=True, pauseClients=True, maxUnavailable=2)
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
+    cluster.wait(2 * DAY)
+    cluster.reset_seconds = 480
+    cluster.request(cluster.cards[2])
+    cluster.wait(100)
+    assert "DeviceRepairsDelayed" not in alerts(cluster, "p")
+
+
+def test_a_vanished_card_that_the_policy_no_longer_selects_is_not_reported():
+    cluster = fleet()
+    vanish(cluster)
+    cluster.edit("p", devices=[{"driver": "gpu.nvidia.com", "device": "gpu-2"}])
+    cluster.wait(2 * DAY)
+    assert (alerts(cluster, "p"), doctor(cluster)) == ([], [])
+
+
 def test_a_dry_run_reports_no_vanished_card():
     cluster = fleet(dryRun=True)
     vanish(cluster)
@@ -100,6 +118,15 @@ def test_doctor_names_a_budget_once_the_alert_fires():
     assert finding.code == "repair-stuck"
     assert finding.subject == f"DeviceRepair {repair_of(cluster, 'gpu-0').name}"
     assert "1 pod left" in finding.text
+    assert "PodDisruptionBudget" in finding.fix
+
+
+def test_doctor_names_a_budget_beside_a_missing_template():
+    cluster = fleet()
+    drain_against_budget(cluster)
+    cluster.templates.discard("nvidia-test")
+    cluster.wait(STUCK_AFTER)
+    (finding,) = (finding for finding in doctor(cluster) if finding.code == "repair-stuck")
     assert "PodDisruptionBudget" in finding.fix
 
 

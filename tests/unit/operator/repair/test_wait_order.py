@@ -127,15 +127,35 @@ def test_a_dry_run_lets_a_restart_end_and_starts_no_test():
     assert len(cluster.stopped) == 1
 
 
-def test_a_restart_times_out_in_a_dry_run_too():
+def test_a_restart_that_times_out_in_a_dry_run_releases_the_node_and_does_not_fail():
     cluster = fleet()
     wait_cycles.begin_restart(cluster)
     cluster.crashing.add(("node", "plugin"))
     cluster.edit("p", dryRun=True)
     cluster.wait(HOUR)
     repair = repair_of(cluster, "gpu-0")
-    assert repair.reason is Reason.RESTART_FAILED
+    assert repair.phase is Phase.RESTARTING
     assert not repair.restart.driver_pod_uid
+    cluster.crashing.clear()
+    cluster.edit("p", dryRun=False)
+    cluster.run_until_outcomes("Returned")
+
+
+def test_a_new_fault_during_a_restart_fails_the_attempt_only_after_the_dry_run():
+    cluster = fleet()
+    wait_cycles.begin_reset(cluster)
+    cluster.until(lambda: repair_of(cluster, "gpu-0").phase is Phase.RESTARTING)
+    cluster.run(1)
+    cluster.seconds += 1
+    cluster.report_xid(cluster.cards[0], DOUBLE_BIT_ECC_ERROR)
+    cluster.until(lambda: cluster.stopped)
+    cluster.run(1)
+    cluster.edit("p", dryRun=True)
+    cluster.wait(300)
+    assert repair_of(cluster, "gpu-0").phase is Phase.TESTING
+    cluster.edit("p", dryRun=False)
+    cluster.wait(600)
+    assert (cluster.outcomes(), len(cluster.resets)) == (["Returned"], 2)
 
 
 def test_a_repair_that_ignores_the_dry_run_goes_on_beside_a_suspended_one():
