@@ -146,16 +146,23 @@ class GpuMachine:
     def resolve(self, cdi_name):
         """Returns the nodes that a runtime gives a container, or None if that cannot start."""
         name = cdi_name.removeprefix(f"{KIND}=")
-        for folder in (self.run, self.etc):
-            specs = [devices for file, devices in self._specs.items() if file.parent == folder]
-            definitions = [devices[name] for devices in specs if name in devices]
-            if definitions:
-                return definitions[0] if len(definitions) == 1 else None
-        return None
+        in_run, in_etc = self._definitions(self.run, name), self._definitions(self.etc, name)
+        if len(in_run) > 1 or len(in_etc) > 1:  # even a conflict that the later folder overrides
+            return None
+        return next(iter(in_run + in_etc), None)
+
+    def _definitions(self, folder, name):
+        specs = (devices for file, devices in self._specs.items() if file.parent == folder)
+        return [devices[name] for devices in specs if name in devices]
 
     def has_correct_spec(self):
-        """Returns whether a runtime finds each GPU and instance under its UUID, with its nodes."""
-        return all(self.resolve(uuid) == nodes for (_, uuid), nodes in self._entries().items())
+        """Returns whether one folder gives each GPU and instance its nodes, under its UUID."""
+        is_in_run = any(devices for file, devices in self._specs.items() if file.parent == self.run)
+        folder = self.run if is_in_run else self.etc
+        return all(
+            self._definitions(folder, uuid) and self.resolve(uuid) == nodes
+            for (_, uuid), nodes in self._entries().items()
+        )
 
     def opened(self, nodes):
         """Returns the card that these nodes open now, and the UUID of its usable part, if any."""
