@@ -25,8 +25,10 @@ def pytest_configure() -> None:
 
 
 @pytest.fixture
-def short_path() -> Iterator[Path]:
+def short_path(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """A folder with a short path: unix socket paths are limited to 107 bytes."""
+    # A test may make it the temporary folder. pytest's own must not end up inside.
+    tmp_path_factory.getbasetemp()
     with tempfile.TemporaryDirectory(prefix="drv", dir="/tmp") as folder:
         yield Path(folder)
 
