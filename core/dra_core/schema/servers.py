@@ -16,8 +16,10 @@ GATES: Final[Mapping[int, Mapping[str, bool]]] = {
     minor: {gate: state != "off" for gate, state in states.items()}
     for minor, states in GATE_STATES.items()
 }
-#: The minor version that is assumed if none is given: the newest release.
+#: The minor version that is assumed if none is given.
 DEFAULT_MINOR: Final = 37
+#: The versions that a sandbox can run.
+SANDBOX_VERSIONS: Final = ("1.36", "1.37", "1.38")
 
 
 def nearest(minor: int) -> int:
