@@ -160,7 +160,8 @@ class Code(enum.StrEnum):
     #: The pod names a ResourceClaimTemplate that does not exist.
     #: Fix: use `resourceClaimName` for a claim; otherwise create it, or fix the name.
     TEMPLATE_MISSING = "template-missing"
-    #: No claim has been made yet from the template, or for an extended resource.
+    #: No claim has been made yet from the template, or for an extended resource. Or an admission
+    #: policy or webhook denies the scheduler's update of a claim.
     #: Fix: see the message; is kube-controller-manager running?
     CLAIM_NOT_CREATED = "claim-not-created"
     #: The claim is being deleted.

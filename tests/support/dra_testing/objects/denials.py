@@ -35,6 +35,13 @@ def of_extended_resource(pod, error=by_policy):
     )
 
 
+def of_update(claim, error=by_policy, what="finalizer"):
+    """Returns the message of the condition PodScheduled. ``what`` is what the scheduler adds."""
+    return (
+        f'running PreBind plugin "DynamicResources": add {what} to claim ml/{claim}: {error(claim)}'
+    )
+
+
 def unscheduled(message):
     """Returns the conditions of a pod for which the scheduler has this message."""
     reason = "Unschedulable" if message == NO_DEVICES else "SchedulerError"

@@ -41,6 +41,25 @@ def own_claim(*requests):
     return stored(builders.claim("p-x", *requests, namespace="ml", **metadata))
 
 
+def with_claim(name, message, count=1, namespace="ml", status=None):
+    """Returns a waiting pod, and the claim that it names."""
+    claim = f"{name}-gpu-x"
+    spec = pod_spec(resourceClaims=[{"name": "gpu", "resourceClaimName": claim}])
+    waiting = pod(name, spec, conditions=denials.unscheduled(message))
+    named = stored(builders.claim(claim, builders.request("gpu", count=count)))
+    named["status"] = status or {}
+    return [with_metadata(item, namespace=namespace) for item in (waiting, named)]
+
+
+def denied_update(name="p", error=denials.by_policy, what="finalizer", **options):
+    return with_claim(name, denials.of_update(f"{name}-gpu-x", error, what), **options)
+
+
+def denied_extended_update(name="p"):
+    claim = f"{name}-extended-resources-5n967"
+    return extended(name, denials.of_update(claim, what="allocation and reservation"))
+
+
 def outage(_claim):
     return 'Internal error occurred: failed calling webhook "gpus.example.com": connection refused'
 
@@ -81,7 +100,32 @@ DENIED = {
         failure("p", denials.of_template("p", entry="more")),
     ],
 }
+#: The objects, and how the explanation names the claim.
+DENIED_UPDATES = {
+    "the finalizer": (denied_update(), "claim p-gpu-x"),
+    "the finalizer, by a webhook": (denied_update(error=denials.by_webhook), "claim p-gpu-x"),
+    "the allocation": (denied_update(what="allocation and reservation"), "claim p-gpu-x"),
+    "the reservation": (denied_update(what="reservation"), "claim p-gpu-x"),
+    "a replica that found no device": (
+        [*with_claim("p", denials.NO_DEVICES), *denied_update("q")],
+        "claim p-gpu-x",
+    ),
+    "an extended resource": ([denied_extended_update()], f"the claim for {RESOURCE}"),
+    "an extended resource of a replica that found no device": (
+        [extended("p", denials.NO_DEVICES), denied_extended_update("q")],
+        f"the claim for {RESOURCE}",
+    ),
+}
 NOT_DENIED = {
+    "a webhook is down during an update": denied_update(error=outage),
+    "the update of another team's equal claim is denied": [
+        *with_claim("p", denials.NO_DEVICES),
+        *denied_update("q", namespace="web"),
+    ],
+    "the update of a larger claim is denied": [
+        *with_claim("p", denials.NO_DEVICES),
+        *denied_update("q", count=2),
+    ],
     "a new pod": [pod("p")],
     "a new pod beside a denied one": [pod("p"), *from_template("q")],
     "its claim exists by now": [*from_template(), own_claim(builders.request("gpu"))],
@@ -122,6 +166,39 @@ def test_the_denial_is_the_cause(ask, case):
     assert first_line.startswith(
         f"pod ml/p is pending: no claim could be created {subject}: {rule}"
     )
+
+
+@pytest.mark.parametrize("case", DENIED_UPDATES)
+def test_a_pod_whose_claim_may_not_be_updated_gets_no_device(simulate, case):
+    objects, _ = DENIED_UPDATES[case]
+    answer = simulate(objects)
+    assert answer.status == 0, answer
+
+
+@pytest.mark.parametrize("case", DENIED_UPDATES)
+def test_a_denied_update_is_the_cause(ask, case):
+    objects, claim = DENIED_UPDATES[case]
+    rule = denials.WEBHOOK if "webhook" in case else denials.POLICY
+    answer = ask(objects, "explain", "ml/p")
+    assert answer.rows[0].startswith(
+        f"pod ml/p is pending: the scheduler may not update {claim}: {rule}"
+    )
+    assert "devices do not block" not in answer.out
+
+
+def test_an_update_that_has_succeeded_since_is_not_denied(ask):
+    result = {"request": "gpu", "driver": "gpu.example.com", "pool": "n1", "device": "gpu-0"}
+    status = {
+        "allocation": {"devices": {"results": [result]}},
+        "reservedFor": [{"resource": "pods", "name": "p", "uid": "p"}],
+    }
+    assert "may not update" not in ask(denied_update(status=status), "explain", "ml/p").out
+
+
+def test_replicas_whose_claims_may_not_be_updated_share_an_explanation(ask):
+    objects = [*denied_update("p", denials.by_webhook), *denied_update("q", denials.by_webhook)]
+    answer = ask(objects, "explain", "-A").out
+    assert "pods ml/p, ml/q are pending: the scheduler may not update" in answer
 
 
 @pytest.mark.parametrize("case", NOT_DENIED)
