@@ -28,7 +28,7 @@ def environment():
     variables = {k: v for k, v in os.environ.items() if not k.startswith("PYTEST_")}
     del variables["no_proxy"], variables["NO_PROXY"]
     with socketserver.TCPServer(("127.0.0.1", 0), Refusing) as proxy:
-        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        threading.Thread(target=proxy.serve_forever, args=(0.01,), daemon=True).start()
         for name in ("http_proxy", "https_proxy", "HTTP_PROXY", "HTTPS_PROXY"):
             variables[name] = f"http://127.0.0.1:{proxy.server_address[1]}"
         yield variables
