@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 import re
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -19,6 +20,7 @@ FOLDER: Final = ROOT / "docs" / "reference"
 _NOTICE: Final = "<!-- Generated from the code by `make reference`. Do not edit. -->"
 #: A help text ends like this if its default is not a value.
 _DESCRIBED_DEFAULT: Final = re.compile(r"\s*\[(?:default: ([^]]*)|(required[^]]*))\]$")
+_LONG_FLAG: Final = re.compile(r"--[\w-]+")
 _LIMITS: Final = {
     "enum": "one of",
     "format": "format",
@@ -71,21 +73,44 @@ def _commands() -> str:
         "`dra` and `kubectl dra` are the same program. Each command has `--help`.",
         "Commands that take `-f DIR` read it recursively, and ignore `-R` and `--recursive`.",
     ]
-    for context, own in commands.items():
+    first_with: dict[tuple[str, ...], click.Context] = {}
+    for context, all_rows in commands.items():
         path = context.command_path.split()
         connects = context in connecting
+        own = []
+        repeated = defaultdict(list)
+        for row in all_rows:
+            if connects and row in shared:
+                continue
+            first = first_with.setdefault(tuple(row), context)
+            if first is context:
+                own.append(row)
+            else:
+                repeated[first].append(row)
         parts += [
             f"{'#' * max(2, len(path))} {' '.join(path)}",
             fence(" ".join([*path, *context.command.collect_usage_pieces(context)])),
             _description(context.command),
-            table(header, [row for row in own if not (connects and row in shared)]),
-            "It also has the [connection flags](#connection-flags)." if connects else "",
+            table(header, own),
+            _other_flags(repeated, connects=connects),
         ]
     intro = (
         "The commands that read a cluster "
         "[connect as kubectl does](command-line.md#connect-to-a-cluster)."
     )
     return blocks(*parts, "## Connection flags", intro, table(header, shared))
+
+
+def _other_flags(repeated: Mapping[click.Context, list[list[str]]], *, connects: bool) -> str:
+    """Returns a sentence with the flags of a command that the page describes elsewhere."""
+    places = []
+    for context, rows in repeated.items():
+        names = ", ".join(f"`{_LONG_FLAG.findall(row[0])[0]}`" for row in rows)
+        command = context.command_path
+        places.append(f"{names} as in [`{command}`](#{command.replace(' ', '-')})")
+    if connects:
+        places.append("the [connection flags](#connection-flags)")
+    return f"More flags: {'; '.join(places)}." if places else ""
 
 
 def _description(command: click.Command) -> str:
