@@ -1,5 +1,6 @@
 {{- if or .Values.driver.enabled (include "dragoman.hasPart" (list . "publisher")) }}
 {{- include "dragoman.checkChoice" . }}
+{{- include "dragoman.checkRename" . }}
 {{- $driver := include "dragoman.driverName" . }}
 {{- if eq .Values.driver.profile "host" }}
 {{- $sets := include "dragoman.sets" . | fromYaml }}
