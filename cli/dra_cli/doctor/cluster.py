@@ -11,6 +11,7 @@ from dra_cli.doctor import (
     autoscaler,
     claims,
     components,
+    denied_pods,
     missing_cards,
     missing_classes,
     missing_devices,
@@ -92,7 +93,13 @@ CHECKS: Final = (
     Check(claims.no_longer_offered, "devices in use that their driver no longer offers"),
     Check(claims.tainted, "tainted devices in use"),
     Check(claims.unhealthy, "unhealthy devices", ("Pod",)),
-    Check(claims.preparation, "pods whose devices cannot be prepared", ("Pod", "Event")),
+    # The next check runs without Events, but then misses templates. This one's notice says so.
+    Check(
+        claims.preparation,
+        "pods whose devices cannot be prepared, or whose templates are denied",
+        ("Pod", "Event"),
+    ),
+    Check(denied_pods.by_policy, "pods whose claims are denied", ("Pod",)),
     Check(claims.unresolved_cdi_devices, "containers whose CDI devices are not found", ("Pod",)),
     Check(attachments.stuck, "pods whose devices are not attached", ("Pod",)),
     Check(attachments.not_detached, "devices that are not detached"),
