@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
@@ -60,8 +61,15 @@ def _match(selectors: Sequence[Selector], stored: StoredSlice) -> Match:
 def _evaluate(selectors: Sequence[Selector], stored: StoredSlice) -> Match:
     by_selector: dict[Selector, list[DeviceId]] = {}
     errors: dict[DeviceId, str] = {}
+    # A drain can have a selector for the UUID of each device. Only those with that UUID need CEL.
+    by_uuid = defaultdict(list)
+    for selector in selectors:
+        by_uuid[selector.device_uuid].append(selector)
+    others = by_uuid.pop("", [])
     for device in stored.devices():
-        for selector in selectors:
+        texts = {value for value in device.device.attributes.values() if isinstance(value, str)}
+        with_uuid = (selector for text in texts for selector in by_uuid.get(text, ()))
+        for selector in (*others, *with_uuid):
             try:
                 if selector.selects(device):
                     by_selector.setdefault(selector, []).append(device.id)

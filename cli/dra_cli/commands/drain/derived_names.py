@@ -28,7 +28,7 @@ def digest(selectors: Sequence[Selector], salt: str = "") -> str:
 
 
 def _stem_of(first: Selector) -> str:
-    device = first.device or first.uuid[:12] or first.address
+    device = first.device or (first.uuid or first.device_uuid)[:12] or first.address
     return stem(f"{first.node or first.pool or first.driver}-{device}")
 
 

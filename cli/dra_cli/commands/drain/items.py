@@ -6,18 +6,29 @@ repartitioned, and the profile ``host`` withdraws a device of it as soon as its 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Collection, Sequence
 from dataclasses import astuple, replace
+from typing import NamedTuple
 
 from dra_cli.commands.drain import added_devices
 from dra_cli.commands.drain.derived_names import is_derived
 from dra_cli.inputs.named_devices import (
     NamedDevices,
+    as_address,
     has_address,
     is_card_of,
     stored_cards,
+    stored_followers,
 )
 from dra_core.control.maintenance import Maintenance, Selector
+
+
+class _Partition(NamedTuple):
+    #: The items with its current name: several if it is shared as copies.
+    names: set[Selector]
+    #: The items with its UUID.
+    followers: set[Selector]
 
 
 def given_items(
@@ -31,16 +42,67 @@ def given_items(
     ``requested_name`` is the value of ``--name``. Raises InvalidValue.
     """
     drains = [drain for drain in existing if not drain.policy]
-    items = _items_for(names, drains, lookup)
-    repeated = [drain for drain in drains if _is_repeated(drain, items, names, lookup)]
     if requested_name:
-        repeated = [drain for drain in repeated if drain.name == requested_name]
+        repeatable = [drain for drain in drains if drain.name == requested_name]
     else:
-        repeated = [drain for drain in repeated if is_derived(drain)]
+        repeatable = [drain for drain in drains if is_derived(drain)]
+    partitions = _partitions(names, lookup)
+    other_names = [name for name in names if name not in partitions]
+    items = _items_for(other_names, drains, lookup) if other_names or not partitions else set()
+    items |= _items_of_partitions(partitions.values(), items, repeatable, drains, lookup)
+    repeated = [drain for drain in repeatable if _is_repeated(drain, items, names, lookup)]
     candidates = [set(added_devices.given(drain)) for drain in repeated]
     if candidates and items not in candidates:
         items = candidates[0]
     return sorted(items, key=astuple)
+
+
+def _partitions(names: Sequence[str], lookup: NamedDevices) -> dict[str, _Partition]:
+    """Looks up those arguments that are the UUID of a published partition."""
+    partitions = {}
+    for text in names:
+        if lookup.is_device_name(text):
+            continue
+        followers = lookup.items_with_uuid(text)
+        found = set(lookup.find(text)) if followers else set()
+        if found and not any(item.is_card for item in found):
+            partitions[text] = _Partition(found, followers)
+    return partitions
+
+
+def _items_of_partitions(
+    partitions: Collection[_Partition],
+    other_items: set[Selector],
+    repeatable: Sequence[Maintenance],
+    drains: Sequence[Maintenance],
+    lookup: NamedDevices,
+) -> set[Selector]:
+    """Returns the names of the partitions, unless a reboot has shifted those of a stored drain.
+
+    A repeated command then gets the items that it had. Any other command gets only the follower of
+    a partition whose name a drain has for other hardware, since it must not pass for a repetition.
+    """
+    if not partitions:
+        return set()
+    shifted = set()
+    for drain in repeatable:
+        supplements = (item for item in drains if added_devices.is_supplement_of(item, drain.name))
+        given = set(added_devices.given(drain))
+        given_for = defaultdict(set, {item: {item} for item in given})
+        for name, follower in added_devices.followed_names([drain, *supplements]):
+            given_for[follower].add(name)
+            if lookup.has_shifted(name, follower):
+                shifted.add(name)
+        earlier = [
+            set().union(*(given_for[item] for item in partition.followers))
+            for partition in partitions
+        ]
+        if all(earlier) and other_items.union(*earlier) == given:
+            return given
+    items: set[Selector] = set()
+    for partition in partitions:
+        items |= partition.followers if partition.names & shifted else partition.names
+    return items
 
 
 def _items_for(
@@ -48,18 +110,25 @@ def _items_for(
 ) -> set[Selector]:
     items = (item for drain in drains for item in added_devices.given(drain))
     stored = [item for item in items if item.is_card and lookup.driver in ("", item.driver)]
-    known = [name for name in names if _means_stored_card(name, stored, lookup)]
-    cards, other_names = stored_cards(known, lookup.node, stored)
+    by_name = stored_followers(names, "", stored)
+    known = dict.fromkeys(n for n in names if _means_stored_card(n, by_name[n], lookup))
+    cards, other_names = stored_cards(list(known), lookup.node, stored)
     other_names += [name for name in names if name not in known]
     if cards and not other_names:
         return cards
-    new_items = {_as_stored(item, stored, lookup) for item in lookup.selectors(other_names)}
+    by_identity = defaultdict(list)
+    for item in stored:
+        by_identity[item.address or item.uuid].append(item)
+    new_items = set()
+    for item in lookup.selectors(other_names):
+        similar = [*by_identity[item.address], *by_identity[item.uuid]]
+        new_items.add(_as_stored(item, similar, lookup))
     if not (lookup.all or cards):
         raise lookup.unknown_flags()
     return cards | new_items
 
 
-def _means_stored_card(name: str, stored: Sequence[Selector], lookup: NamedDevices) -> bool:
+def _means_stored_card(name: str, stored: Collection[Selector], lookup: NamedDevices) -> bool:
     """Returns whether to look a name up in the existing drains, and not among the devices.
 
     That holds for a UUID, whose card may be in another slot now, and for the address of a card
@@ -95,7 +164,8 @@ def _is_repeated(
 ) -> bool:
     """Returns whether the drain has the items, apart from the twins at the named addresses."""
     given = set(added_devices.given(drain))
-    cards = [item for item in given & items if any(has_address(item, name) for name in names)]
+    addresses = set(map(as_address, names)) - {""}
+    cards = [item for item in given & items if as_address(item.address) in addresses]
     if not cards:
         return False
     return all(lookup.names_twin(item, cards) for item in given ^ items)

@@ -56,7 +56,7 @@ def about_functions(
     """
     warned = 0
     for node, address in sorted(lookup.places(selected)):
-        left_out = lookup.functions_at(node, address).certain - selected
+        left_out = lookup.certain_functions_at(node, address) - selected
         if not left_out:
             continue
         warned += 1

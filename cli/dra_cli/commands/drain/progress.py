@@ -144,13 +144,13 @@ def _describe(maintenances: Sequence[Maintenance], parts: Parts, verb: str) -> l
     statuses = [item.status for item in maintenances]
     lines = [f"{s['phase']}: {s['message']}" for s in statuses if s["phase"] != Phase.DONE.value]
     if not lines:
-        distinct = (item for item in maintenances if not added_devices.has_only_added_cards(item))
+        distinct = (item for item in maintenances if not added_devices.has_only_followers(item))
         devices = counted(sum(item.status["devices"] for item in distinct), "device")
         lines = [f"{Phase.DONE.value}: {devices} {verb}"]
     # The status of one part does not know the partitions that another part drains.
     named = (item for items in parts.values() for item in items)
     untrue = {f"{PARTITIONS_LEFT} {item.driver}/{item.pool}/{item.device}" for item in named}
-    details = (text for status in statuses for text in status["details"])
+    details = dict.fromkeys(text for status in statuses for text in status["details"])
     return lines + [f"  {text}" for text in details if text not in untrue]
 
 
@@ -191,7 +191,8 @@ def _read_parts(client: ApiClient, parts: Parts) -> list[Maintenance]:
             ) from error
         if maintenance is None:
             return []
-        if returned := [item for item in items if item not in maintenance.selectors]:
+        remaining = set(maintenance.selectors)
+        if returned := [item for item in items if item not in remaining]:
             raise ApiNotFound(
                 f"somebody has returned {_device_names(returned)} to service; the drain of the "
                 f"other devices goes on, as DeviceMaintenance {name}"
@@ -204,7 +205,7 @@ def _device_names(selectors: Iterable[Selector]) -> str:
     names = []
     for selector in selectors:
         place = selector.node or selector.pool or selector.driver
-        device = selector.device or selector.uuid or selector.address
+        device = selector.device or selector.uuid or selector.address or selector.device_uuid
         names.append("/".join(filter(None, (place, device))))
     return listed(names, DEVICES_MAX)
 

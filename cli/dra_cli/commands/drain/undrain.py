@@ -12,6 +12,7 @@ devices that should return to service.
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
@@ -32,7 +33,7 @@ from dra_cli.commands.drain.setup import (
     refuse_empty_flags,
 )
 from dra_cli.commands.drain.undrain_progress import wait_untainted
-from dra_cli.commands.drain.undrain_writes import delete, remove_items
+from dra_cli.commands.drain.undrain_writes import delete, disown_supplements, remove_items
 from dra_cli.inputs import completions
 from dra_core.control.maintenance import Maintenance, Selector
 from dra_core.errors import InvalidValue, listed
@@ -202,12 +203,14 @@ def _return_to_service(
     leaving = {name: holdings.released(name, ()) & wanted for name in holders}
     changed = set()
     for maintenance in _changeable(selectors, named, holdings):
-        leaving_items = selectors | holdings.cards_in_the_way(maintenance, selectors)
+        leaving_items = selectors | holdings.followers_in_the_way(maintenance, selectors)
         staying, _ = added_devices.without(maintenance, leaving_items)
         if staying:
             is_unnamed = is_derived(maintenance)
             remove_items(client, maintenance, leaving_items, is_unnamed=is_unnamed, dry_run=dry_run)
         else:
+            if not dry_run:
+                disown_supplements(client, maintenance, leaving_items)
             _end(client, maintenance.name, holdings, dry_run=dry_run)
         changed.add(maintenance.name)
         removed = set(maintenance.selectors).difference(staying)
@@ -286,7 +289,7 @@ def _finish(
     freed = released - holdings.kept_out_by(holdings.maintenances)
     if dry_run:
         terminal.line(f"would return {_listed(freed) or 'no device'}")
-    elif freed - wanted or (freed and not all(i.device or i.is_card for i in selectors)):
+    elif freed - wanted or (freed and not all(i.device or i.is_follower for i in selectors)):
         terminal.line(f"returned {_listed(freed)}")  # the user has not named them
     _report_other_taints(wanted | released, holdings)
     remaining_holders = _holders(wanted, selectors, holdings, changed)
@@ -411,8 +414,8 @@ def _advice_for_items(
     items_json = ", ".join(json.dumps(item.to_json()) for item in items)
     if owner := holdings.owners[holder.name]:
         return f"{text}; {owner} manages its spec.devices, so remove {items_json} there"
-    # An added card leaves with its name.
-    implied = {card for name, card in added_devices.cards(holder).items() if name in items}
+    # A follower leaves with its name.
+    implied = {item for name, item in added_devices.followers(holder).items() if name in items}
     commands = [_command_for(item) for item in items if item not in implied]
     if all(commands):
         if not is_derived(holder):
@@ -448,8 +451,8 @@ def _command_for(item: Selector) -> str:
     """Returns the command that removes the item of a device, card, node or driver, or ""."""
     if item.driver and item.pool and item.device and not item.expression:
         return f"dra undrain {item.driver}/{item.pool}/{item.device}"
-    if item.is_card:
-        words = [item.address or item.uuid]
+    if item.is_follower:
+        words = [shlex.quote(item.address or item.uuid or item.device_uuid)]
     elif item == Selector(item.driver, node=item.node):
         words = ["--driver", item.driver] if item.driver else []
     else:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from dra_cli import terminal
 from dra_cli.commands.drain import added_devices
+from dra_cli.commands.drain.setup import read_maintenances
 from dra_core.control.maintenance import (
     ADDED,
     DERIVED_NAME,
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
 #: Allows two conflicts for each item of ``spec.devices``: another command removes the item, and the
 #: operator then updates the status.
 _ATTEMPTS: Final = 2 * DEVICES_MAX
+_MERGE: Final = "application/merge-patch+json"
 
 
 def delete(client: ApiClient, maintenance: Maintenance, *, dry_run: bool) -> None:
@@ -34,6 +36,21 @@ def delete(client: ApiClient, maintenance: Maintenance, *, dry_run: bool) -> Non
         with contextlib.suppress(ApiNotFound, ApiConflict):
             client.request("DELETE", f"{PATH}/{maintenance.name}", None, options)
     _print_result(maintenance, "deleted", dry_run=dry_run)
+
+
+def disown_supplements(client: ApiClient, owner: Maintenance, items: Collection[Selector]) -> None:
+    """Lets the supplements that hold more than ``items`` outlive the owner that these empty.
+
+    That is so once somebody has removed a name with kubectl, but not what was added for it.
+    """
+    for maintenance in read_maintenances(client):
+        if maintenance.owner_uid != owner.uid:
+            continue
+        staying, _ = added_devices.without(maintenance, items)
+        if staying:
+            body = {"metadata": {"ownerReferences": None}}
+            with contextlib.suppress(ApiNotFound):
+                client.request("PATCH", f"{PATH}/{maintenance.name}", None, body, content=_MERGE)
 
 
 def remove_items(
@@ -72,8 +89,11 @@ def _try_to_remove(
     if stored["metadata"]["uid"] != maintenance.uid:
         raise ApiNotFound(maintenance.name)
     staying, added = added_devices.without(Maintenance.read(stored), items)
-    rest = [item for item in stored["spec"]["devices"] if Selector.read(item) in staying]
+    kept = set(staying)
+    rest = [item for item in stored["spec"]["devices"] if Selector.read(item) in kept]
     if not rest:
+        if not dry_run:
+            disown_supplements(client, maintenance, items)
         delete(client, maintenance, dry_run=dry_run)
         return
     if not dry_run:
@@ -89,8 +109,7 @@ def _write_items(client: ApiClient, metadata: JSON, items: list[JSON], annotatio
     name = metadata["name"]
     guard = {"resourceVersion": metadata["resourceVersion"]}
     body = {"metadata": guard | {"annotations": annotations}, "spec": {"devices": items}}
-    merge = "application/merge-patch+json"
-    client.request("PATCH", f"{PATH}/{name}", None, body, content=merge)
+    client.request("PATCH", f"{PATH}/{name}", None, body, content=_MERGE)
 
 
 def _print_result(maintenance: Maintenance, what: str, *, dry_run: bool) -> None:
