@@ -30,6 +30,7 @@ _SNAPSHOT: Final[Mapping[str, Entry]] = {
     "format": {"type": "integer"},
     "minor": {"type": "integer"},
     "kinds": _STRINGS,
+    "kindsByNamespace": {"type": "map", "items": _STRINGS},
     "notRead": _STRINGS,
     "server": {"fields": _SERVER},
 }
