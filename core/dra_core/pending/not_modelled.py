@@ -184,7 +184,7 @@ def on_nodes(used: Iterable[tuple[str, str]], cluster: ClusterSnapshot) -> Itera
 def _preemption(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
     """Warns if a pod that does not fit would fit without the pods of a lower priority.
 
-    Their devices stay in use, since the scheduler does not preempt pods to free devices.
+    Their devices stay in use, since by default the scheduler preempts no pod to free devices.
     """
     pod = claims.pod
     fleet = cluster.fleet()

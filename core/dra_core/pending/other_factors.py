@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
+from dra_core.allocation.allocator import gates
 from dra_core.allocation.placement.feasible_nodes import SchedulingContext
 from dra_core.allocation.placement.inter_pod_rules import labels_of, repelled_by
 from dra_core.allocation.placement.nodes import offered, requests
@@ -12,6 +13,7 @@ from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster import driver_pods, rejections, repair_phases
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.errors import listed
+from dra_core.pending import not_modelled
 from dra_core.repair.repair_pods import REPAIR_LABEL
 from dra_core.wire import JSON
 from dra_core.wire.pods import container_statuses, node_of, status_of
@@ -171,17 +173,22 @@ def device_plugins(pod: JSON, context: SchedulingContext) -> Iterator[Finding]:
         yield Finding(Code.DEVICE_PLUGIN, text, {"resource": resource, "nodes": len(names)})
 
 
-def priority(pod: JSON, findings: Sequence[Finding]) -> Iterator[Finding]:
-    """Points out that a high priority does not help a pod whose devices are in use."""
+def priority(pod: JSON, findings: Sequence[Finding], cluster: ClusterSnapshot) -> Iterator[Finding]:
+    """Says what a high priority does for a pod whose devices are in use."""
     spec = pod["spec"]
     name = spec.get("priorityClassName")
     is_high = spec["priority"] > 0 if "priority" in spec else bool(name)
-    if is_high and not _TAKEN.isdisjoint(codes(findings)):
+    if not is_high or _TAKEN.isdisjoint(codes(findings)):
+        return
+    if gates.PREEMPTION in cluster.devices.gates_off:
         text = (
             f"its priority ({name or spec['priority']}) does not help: the scheduler does not "
             "preempt pods to free devices"
         )
         yield Finding(Code.NO_PREEMPTION, text)
+    elif spec.get("preemptionPolicy") != "Never":
+        text = f"with {gates.PREEMPTION}, it may get the devices of pods of a lower priority"
+        yield not_modelled.omission("preemption", text)
 
 
 def autoscaler(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:

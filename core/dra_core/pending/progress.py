@@ -282,7 +282,7 @@ def _explain_placement(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[
         findings += _explain_devices(claims.waiting, context, cluster, blocked=bool(findings))
     yield from findings
     if any(item.code not in (Code.FITS, Code.SLOW_SEARCH) for item in findings):
-        yield from other_factors.priority(pod, findings)
+        yield from other_factors.priority(pod, findings, cluster)
         if Code.NOT_SEARCHED in other_factors.codes(findings):
             yield Finding(Code.SCHEDULER, _quote_scheduler(pod))
     else:

@@ -329,7 +329,8 @@ class Devices:
                 f"{counted(len(pools), 'pool')}, e.g. {'/'.join(pools[0])}, "
                 f"{'has' if len(pools) == 1 else 'have'} counters with valueFrom or "
                 "consumptionPolicy (DRASharedConsumableCapacity), which dra does not evaluate: "
-                "devices that seem free may lack counters"
+                "the answer can be wrong either way, since devices that seem free may lack "
+                "counters, and a request that seems not to fit may fit"
             )
 
     def find(self, device: DeviceId) -> PublishedDevice | None:

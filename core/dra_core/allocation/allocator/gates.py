@@ -25,6 +25,7 @@ LISTS: Final = "DRAListTypeAttributes"
 NODE_ALLOCATABLE: Final = "DRANodeAllocatableResources"
 NODE_OPERATIONS: Final = "DRAOptionalNodeOperations"
 PARTITIONS: Final = "DRAPartitionableDevices"
+PREEMPTION: Final = "DRAPreemption"
 PRIORITIZED: Final = "DRAPrioritizedList"
 RULES: Final = "DRADeviceTaintRules"
 STATUS: Final = "DRAResourceClaimDeviceStatus"
@@ -33,7 +34,7 @@ KNOWN: Final = frozenset(gate for states in GATES.values() for gate in states)
 
 #: The gates that are off if nothing else is known. An API server drops the fields of other gates
 #: while these are off, so a field that an object has is taken as a sign that its gate is on.
-DEFAULT_OFF: Final = frozenset({FRACTIONS})
+DEFAULT_OFF: Final = frozenset({FRACTIONS, PREEMPTION})
 
 
 def default_off(minor: int) -> frozenset[str]:
