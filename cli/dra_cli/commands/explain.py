@@ -124,7 +124,14 @@ def explain(
     snapshot = ClusterSnapshot(whole=not files, now=datetime.now(UTC))
     set_scheduler(snapshot, kubernetes_version, feature_gates)
     try:
-        client, default_namespace = _read(files, connection, namespace or "", named, snapshot)
+        client, default_namespace = _read(
+            files,
+            connection,
+            namespace or "",
+            named,
+            snapshot,
+            is_version_given=bool(kubernetes_version),
+        )
         gated_fields.set_server_gates(snapshot, client, kubernetes_version, feature_gates)
         with cluster.valid("the claims"):
             gated_fields.drop_from_claims(snapshot, terminal.notice)
@@ -175,6 +182,8 @@ def _read(
     namespace: str,
     named: Sequence[Subject],
     snapshot: ClusterSnapshot,
+    *,
+    is_version_given: bool,
 ) -> tuple[ApiClient | None, str]:
     """Reads the files into ``snapshot``, or connects to the cluster.
 
@@ -185,7 +194,9 @@ def _read(
         client, default = connect(connection)
         return client, namespace or default
     namespace = namespace or next((item.namespace for item in named), "")
-    cluster.read_files(files, snapshot, terminal.notice, namespace)
+    cluster.read_files(
+        files, snapshot, terminal.notice, namespace, is_version_given=is_version_given
+    )
     for text in cluster.unknown_kinds(snapshot):
         terminal.notice(text)
     return None, namespace or ("default" if named else "")

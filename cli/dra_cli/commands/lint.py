@@ -10,7 +10,7 @@ import click
 from dra_cli import terminal
 from dra_cli.inputs import device_sets, options, repository
 from dra_cli.inputs.documents import STANDARD_INPUT, described_inputs
-from dra_cli.inputs.servers import server_options, target_server
+from dra_cli.inputs.servers import minor_of_files, server_options, target_server
 from dra_cli.lint import variables
 from dra_cli.lint.findings import Target, find, is_checked
 from dra_cli.outputs.lint_reports import Report, of_duplicate, placed, show
@@ -120,6 +120,7 @@ def lint(
     loaded = repository.read(names, note, exclude)
     documents = loaded.documents
     _name_unchecked_files(loaded)
+    _name_newer_version(loaded, server.minor)
     if loaded.is_empty and not unreadable:
         where = ", ".join(STANDARD_INPUT if name == "-" else name for name in names)
         note(InvalidValue(f"{where}: no objects to check"))
@@ -165,6 +166,19 @@ def _name_unchecked_files(loaded: repository.Repository) -> None:
         terminal.notice(
             f"{listed(described, 1)}: the output of kubectl describe cannot be checked; "
             "use: kubectl get -o yaml"
+        )
+
+
+def _name_newer_version(loaded: repository.Repository, assumed: int) -> None:
+    """A Node in a repository may be of any cluster, so it does not change the default."""
+    source = click.get_current_context().get_parameter_source("kubernetes_version")
+    if source is not click.core.ParameterSource.DEFAULT:
+        return
+    minor = minor_of_files((item.data for item in loaded.documents), terminal.notice)
+    if minor > assumed:
+        terminal.notice(
+            f"a Node in the files is newer than Kubernetes 1.{assumed}; "
+            f"to check for its cluster, pass --kubernetes-version 1.{minor}"
         )
 
 

@@ -5,13 +5,13 @@ An invalid line does not end the batch: its result contains the error.
 
 from __future__ import annotations
 
+import functools
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
-from functools import partial
 from typing import Any, Final
 
 from dra_cli import terminal
-from dra_cli.inputs import cluster, json_lines, nulls
+from dra_cli.inputs import cluster, json_lines, nulls, servers
 from dra_cli.inputs.documents import STANDARD_INPUT, Document
 from dra_core.allocation.allocator import gates
 from dra_core.allocation.allocator.results import allocation_of
@@ -28,13 +28,14 @@ from dra_service.manifests.lines import Place
 MAX_LINE: Final = 64 * 2**20
 
 
-def run(name: str, server: Server) -> int:
+def run(name: str, server: Server, *, is_version_given: bool) -> int:
     """Answers each request in the file ``name``, and returns the exit status.
 
     The status is 2 if a line was invalid. A failure of the allocator counts as an answer.
     """
     status = 0
     ignored_gates: set[str] = set()
+    notice_once = functools.cache(terminal.notice)
     for number, line in json_lines.read(name, MAX_LINE):
         result: JSON = {"id": None, "claims": []}
         try:
@@ -48,10 +49,12 @@ def run(name: str, server: Server) -> int:
             ):
                 ignored_gates.add(gate)
                 terminal.notice(f"line {number}: the feature gate {gate!r} is ignored")
-            with cluster.valid("the objects", partial(_documents, request, name, number)):
-                allocated = allocations(
-                    request, Server(server.minor, {**server.gates, **request_gates})
-                )
+            minor = server.minor
+            if not is_version_given:
+                objects = _list_field(request, "objects", dict, "objects")
+                minor = servers.minor_of_files(objects, notice_once)
+            with cluster.valid("the objects", functools.partial(_documents, request, name, number)):
+                allocated = allocations(request, Server(minor, {**server.gates, **request_gates}))
             for entry, allocation in zip(result["claims"], allocated, strict=False):
                 entry["allocation"] = allocation
         except AllocatorFailed as error:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import difflib
-import functools
 import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
+from dra_cli.lint import kinds
 from dra_core.validation import pods
 
 #: In policies, these keys hold patterns or patches, and not complete objects.
@@ -16,8 +15,6 @@ _PATTERNS: Final = frozenset({"anyPattern", "patch", "patchStrategicMerge", "pat
 _PARTIAL: Final = _PATTERNS | {"values", "valuesObject"}
 #: Matches the field names ``claims`` and ``resourceClaims``, and some misspellings of them.
 _ABOUT_CLAIMS: Final = re.compile(r"claims?|res\w*cl\w+", re.IGNORECASE)
-#: The API groups of Kubernetes' own workloads, including outdated and mistaken names.
-_OWN_GROUPS: Final = ("", "core", "app", "apps", "batch", "extensions")
 _Test = Callable[[Mapping[str, Any]], bool]
 
 
@@ -73,24 +70,17 @@ def _has_device_request(value: object) -> bool:
 
 
 def misnamed(obj: Mapping[str, Any]) -> tuple[str, str] | None:
-    """Returns field and message if a pod or workload has a wrong ``kind`` or ``apiVersion``.
+    """Returns field and message for a misspelt ``kind``, or a workload's wrong ``apiVersion``.
 
     Other API groups may have kinds of the same names.
     """
+    if message := kinds.mistake(obj):
+        return "kind", message
     api = obj.get("apiVersion")
-    kind = str(obj.get("kind"))
-    if not isinstance(api, str) or api.rpartition("/")[0].lower() not in _OWN_GROUPS:
+    if not isinstance(api, str) or api.rpartition("/")[0].lower() not in kinds.WORKLOAD_GROUPS:
         return None
-    return _wrong_name(api, kind)
-
-
-@functools.lru_cache(maxsize=256)  # a dump has thousands of objects of each kind
-def _wrong_name(api: str, kind: str) -> tuple[str, str] | None:
-    for right_api, right_kind in pods.KINDS:
-        is_like = difflib.SequenceMatcher(None, kind.lower(), right_kind.lower()).ratio() >= 0.9
-        if is_like and kind != right_kind:
-            return "kind", f"there is no kind {kind!r}; did you mean {right_kind!r}?"
-        if kind == right_kind and api != right_api:
+    for right_api, kind in pods.KINDS:
+        if obj.get("kind") == kind and api != right_api:
             return "apiVersion", f"there is no {kind} in {api}; use {right_api}"
     return None
 
@@ -117,8 +107,11 @@ def is_workload_without_claims(obj: Mapping[str, Any]) -> bool:
 
     A misspelt or misplaced field for claims counts as a claim.
     """
-    is_workload = pods.shape_of(str(obj.get("apiVersion")), str(obj.get("kind"))) or misnamed(obj)
-    return bool(is_workload) and not _has_claim_field(obj)
+    kind = kinds.meant(obj) or str(obj.get("kind"))
+    if kind not in kinds.WORKLOADS:
+        return False
+    is_built_in = pods.shape_of(str(obj.get("apiVersion")), kind) or misnamed(obj)
+    return bool(is_built_in) and not _has_claim_field(obj)
 
 
 def _has_claim_field(value: object) -> bool:

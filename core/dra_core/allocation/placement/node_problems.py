@@ -3,20 +3,36 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable, Mapping
+from typing import Any
 
 from dra_core.allocation.placement.nodes import allocatable_of, offered
 from dra_core.schema.servers import GATES
 from dra_core.wire import JSON
 
 
-def kubelet_minor(node: JSON) -> int | None:
+def kubelet_minor(node: Mapping[str, Any]) -> int | None:
     """Returns the minor version that the node's kubelet reports, such as 36, or None."""
-    match = re.match(r"v?1\.(\d{1,4})", _kubelet_version(node))
+    match = re.match(r"v?1\.([0-9]{1,4})(?![0-9])", _kubelet_version(node))
     return int(match[1]) if match else None
 
 
-def _kubelet_version(node: JSON) -> str:
-    return str(((node.get("status") or {}).get("nodeInfo") or {}).get("kubeletVersion"))
+def newest_minor(nodes: Iterable[Mapping[str, Any]]) -> int:
+    """Returns the minor version of the newest kubelet, or 0 if no node tells one.
+
+    The control plane is at least as new, because a kubelet must not be newer than it.
+    """
+    return max(filter(None, map(kubelet_minor, nodes)), default=0)
+
+
+def _kubelet_version(node: Mapping[str, Any]) -> str:
+    """Returns "" if the field is missing, or if one that leads to it has the wrong type."""
+    value: object = node
+    for field in ("status", "nodeInfo", "kubeletVersion"):
+        if not isinstance(value, Mapping):
+            return ""
+        value = value.get(field)
+    return str(value or "")
 
 
 def deadlocking_kubelet(node: JSON) -> str:
