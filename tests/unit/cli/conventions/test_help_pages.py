@@ -163,9 +163,9 @@ def test_flags_state_their_limits():
     assert "operator.allowPodDeletion" in flag_text("dra drain", "--deadline")
     assert "--wait is only an alias" in flag_text("dra drain", "--no-evict")
     assert "Before Kubernetes 1.37, 'auto' always observes" in flag_text("dra-operator", "--mode")
-    (gate,) = gates_off("", 37)
-    assert not gates_off("", 38)
-    assert f"{gate} is disabled before Kubernetes 1.38" in flag_text(
+    (always_off,) = gates_off("", 38)
+    (off_before,) = gates_off("", 37) - {always_off}
+    assert f"except {always_off} and, before Kubernetes 1.38, {off_before}" in flag_text(
         "dra explain", "--feature-gates"
     )
 

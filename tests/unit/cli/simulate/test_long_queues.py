@@ -80,8 +80,8 @@ def cluster_with(queue):
     return cluster
 
 
-def work_of_update(queue, replicas):
-    """Counts the work of replacing this many pods, one by one."""
+def update(queue, replicas):
+    """Returns a function that replaces this many pods, one by one."""
     cluster = cluster_with(queue)
     old = [cluster.find("Pod", "ml", f"old-{number}") for number in range(replicas)]
     strategy = {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}}
@@ -92,7 +92,7 @@ def work_of_update(queue, replicas):
     def play():
         assert rollout.play(rollout.strategy).finishes
 
-    return steps(play)
+    return play
 
 
 REASONS = (for_devices, for_devices_in_its_own_size, for_cpu, for_quota, denied)
@@ -106,9 +106,9 @@ def test_a_step_of_an_update_does_little_for_each_waiting_pod(reason, is_spread)
     for number in range(WAITING):
         namespace = f"team-{number}" if is_spread else "ml"
         queue += in_namespace(namespace, *reason(f"p{number}"))
-    work_of_update(queue, 1)  # fills the caches of the process
-    with_queue = work_of_update(queue, 4) - work_of_update(queue, 1)
-    alone = work_of_update([], 4) - work_of_update([], 1)
+    update(queue, 1)()  # fills the caches of the process
+    with_queue = steps(update(queue, 4)) - steps(update(queue, 1))
+    alone = steps(update([], 4)) - steps(update([], 1))
     per_step_and_pod = (with_queue - alone) / 3 / WAITING
     assert per_step_and_pod < LINES_MAX
 
