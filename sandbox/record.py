@@ -26,11 +26,11 @@ from typing import Any
 
 import yaml
 
+from dra_core.schema.servers import SANDBOX_VERSIONS
+
 VERSIONS = {38: "38.0", 37: "37.2", 36: "36.3", 35: "35.12", 34: "34.4"}
 #: Go does not download a module that needs a newer Go.
 TOOLCHAIN = {"GOTOOLCHAIN": "go1.27.3+auto"}
-#: The versions that the sandbox can simulate.
-SIMULATED = (37, 36)
 RECORDED = Path(__file__).parents[1] / "core/recorded"
 KINDS = (
     "ResourceSlice", "ResourceClaim", "ResourceClaimTemplate", "DeviceClass", "DeviceTaintRule"
@@ -45,6 +45,10 @@ PACKAGES = {
     "apiextensions-apiserver": ("pkg/apis/apiextensions/v1", "io.k8s.apiextensions-apiserver"),
     "kube-aggregator": ("pkg/apis/apiregistration/v1", "io.k8s.kube-aggregator"),
 }
+#: Modules whose types have moved to another module, and the minor version in which they did.
+MOVED = {"apiextensions-apiserver": ("apiextensions-api", 38)}
+#: The answer of /version. It is no object, so it needs no tags.
+VERSION_INFO = "io.k8s.apimachinery.pkg.version.Info"
 #: Types with their own encoding in JSON and protobuf.
 SCALARS = {
     "io.k8s.apimachinery.pkg.api.resource.Quantity": "quantity",
@@ -56,7 +60,7 @@ SCALARS = {
 }
 
 _STRUCT = re.compile(r"^type (\w+) struct \{\n(.*?)^\}", re.MULTILINE | re.DOTALL)
-_ALIAS = re.compile(r"^type (\w+) = v1\.(\w+)$", re.MULTILINE)
+_ALIAS = re.compile(r"^type (\w+) (?:= )?v1\.(\w+)$", re.MULTILINE)
 _FIELD = re.compile(r"^\t(?:(\w+)[ \t]+)?(\*?[\w.\[\]*]+)[ \t]+`(.*)`", re.MULTILINE)
 _TAG = re.compile(r'(\w+):"([^"]*)"')
 _GATED = re.compile(r'((?:^\t//.*\n)+)\t\w.*json:"(\w+)', re.MULTILINE)
@@ -96,11 +100,19 @@ def archive(found: dict[str, bytes]) -> bytes:
     return _compressed(packed.getvalue())
 
 
+def module_of_types(name: str, version: str) -> str:
+    if name not in MOVED:
+        return name
+    new_name, since = MOVED[name]
+    minor = int(version.partition(".")[0])
+    return new_name if minor >= since else name
+
+
 def go_structs(version: str) -> Structs:
     structs: Structs = {}
     aliases = {}
     for name, (folders, prefix) in PACKAGES.items():
-        root = module(name, f"0.{version}")
+        root = module(module_of_types(name, version), f"0.{version}")
         for file in root.glob(f"{folders}/*.go"):
             package = ".".join([prefix, *file.parent.relative_to(root).parts])
             for struct, body in _STRUCT.findall(file.read_text()):
@@ -166,15 +178,23 @@ def types(found: dict[str, bytes], version: str) -> Table:
         schemas |= json.loads(document).get("components", {}).get("schemas", {})
     structs = go_structs(version)
     table, kinds = {}, {}
+    untagged = []
     for name, schema in sorted(schemas.items()):
         for kind in schema.get("x-kubernetes-group-version-kind", ()):
             kinds["/".join([kind["group"], kind["version"], kind["kind"]])] = name
         if name not in SCALARS and "type" in schema:
             facts = dict(go_fields(structs, name))
+            if schema.get("properties") and not facts and name != VERSION_INFO:
+                untagged.append(name)
             table[name] = {
                 key: value(field, schemas) | facts.get(key, {})
                 for key, field in schema.get("properties", {}).items()
             }
+    if untagged:
+        raise SystemExit(
+            f"Kubernetes 1.{version}: found no Go tags for {', '.join(untagged)}; "
+            "add the module that has these types to PACKAGES or MOVED"
+        )
     return {"kinds": kinds, "types": table}
 
 
@@ -238,7 +258,7 @@ def main() -> None:
             dra_api(table, version), sort_keys=False, default_flow_style=None, width=100
         )
         (RECORDED / f"1.{minor}.yaml").write_text(f"# Written by sandbox/record.py.\n{text}")
-        if minor in SIMULATED:
+        if f"1.{minor}" in SANDBOX_VERSIONS:
             text = json.dumps(table, separators=(",", ":"), sort_keys=True)
             (DATA / f"openapi-{minor}.tar.xz").write_bytes(archive(found))
             (DATA / f"types-{minor}.json.xz").write_bytes(_compressed(text.encode()))

@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from dra_core.schema.servers import SANDBOX_VERSIONS
 from testcluster import start, versions
 from testcluster.cluster import Cluster
 from testcluster.progress import Progress
@@ -56,8 +57,8 @@ def record(cluster: Cluster) -> JSON:
 
 
 def main() -> None:
-    for number in sys.argv[1:] or [v for v in versions.VERSIONS if v not in versions.OLDER]:
-        options = Options(name="discovery", version=number, gates="none")
+    for number in sys.argv[1:] or SANDBOX_VERSIONS:
+        options = Options(name="discovery", version=versions.find(number).number, gates="none")
         cluster = start.up(options, Progress())
         try:
             text = json.dumps(record(cluster), separators=(",", ":"), sort_keys=True)
