@@ -331,7 +331,7 @@ def test_helm_refuses_a_second_attacher_for_a_driver(cluster):
 
 @pytest.mark.control_plane
 def test_values_that_are_reused_from_0_16_0_get_the_defaults(cluster, tmp_path):
-    earlier_release.unpack_or_skip("1838eb98", tmp_path)
+    earlier_release.unpack_or_skip("0.16.0", tmp_path)
     values = vendor("old.example.com")
     chosen = {part: values.pop(part) for part in PARTS}
     helm.run(cluster, "install", "old", str(tmp_path / "manifests/chart"), values=values)

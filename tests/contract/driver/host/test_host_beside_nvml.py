@@ -21,7 +21,7 @@ pytestmark = [
 
 NVML = "nvml.example.com"
 #: The last release whose claims did not record the files of their GPUs.
-RELEASE = "1838eb98"
+RELEASE = "0.16.0"
 NODES = {HOST: "node-1", NVML: "node-2"}
 
 

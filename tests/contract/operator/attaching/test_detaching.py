@@ -15,7 +15,7 @@ from testcluster.repository import MANIFESTS
 pytestmark = [pytest.mark.control_plane, pytest.mark.any_cluster, pytest.mark.slow]
 
 #: Its holds are only for devices that another node has.
-RELEASE = "1838eb98"
+RELEASE = "0.16.0"
 ALONE = "--no-leader-election", "--attach-deadline=300"
 HOUR = 3600
 

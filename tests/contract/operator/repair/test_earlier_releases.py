@@ -35,7 +35,7 @@ FleetSimulation.nodes_needing_reboot = lambda self: self.asking()
 """
 SIMULATION = "from dra_testing.repair.fleet_simulation import FleetSimulation"
 #: The last release whose repairs could wait for each other.
-BEFORE_WAIT_ORDER = "1838eb98"
+BEFORE_WAIT_ORDER = "0.16.0"
 #: Its simulation lacks pods that hang, so it gets the modules that it lacks from this tree.
 WITH_WAIT_CYCLES = f"""
 import dra_testing.repair

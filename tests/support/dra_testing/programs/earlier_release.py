@@ -30,6 +30,7 @@ RELEASES = {
     "0.13.0": "061800f1",
     "0.14.0": "8bd2ce7f",
     "0.15.0": "c6d8c0bc",
+    "0.16.0": "1838eb98",
 }
 FIRST = RELEASES["1037c30"]
 #: The release to which users can roll back.
