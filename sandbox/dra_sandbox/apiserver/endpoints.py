@@ -139,7 +139,9 @@ class Endpoints:
         group, plural = target.resource.group, target.resource.plural
         uid = record.decode()["metadata"]["uid"]
         details = {"name": target.name, "group": group, "kind": plural, "uid": uid}
-        return Response.of(statuses.success(details={k: v for k, v in details.items() if v}))
+        details = {key: value for key, value in details.items() if value}
+        metadata = self._registry.version_of_removal(record)
+        return Response.of(statuses.success(metadata=metadata, details=details))
 
     def _decode(self, target: Target, request: Request) -> JSON:
         obj, resource = request.decode(self._types), target.resource

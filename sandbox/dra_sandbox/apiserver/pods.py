@@ -27,10 +27,12 @@ _GATED: Final = {
 _PRIORITY: Final = {"preemptionPolicy": "PreemptLowerPriority", "priority": 0}
 #: The resources that determine the QoS class.
 _QOS_RESOURCES: Final = ("cpu", "memory")
+#: The fields of the status with the node resources of devices, before 1.38 and from 1.38 on.
+_NODE_RESOURCES: Final = ("nodeAllocatableResourceClaimStatuses", "extraNodeAllocatableResources")
 #: Fields of the status that stay when a client writes a status without them.
 _KEPT: Final = (
-    "qosClass", "resourceClaimStatuses", "extendedResourceClaimStatus",
-    "nodeAllocatableResourceClaimStatuses", "observedGeneration",
+    "qosClass", "resourceClaimStatuses", "extendedResourceClaimStatus", "observedGeneration",
+    *_NODE_RESOURCES,
 )  # fmt: skip
 
 
@@ -130,9 +132,11 @@ def keep_status(status: JSON, before: JSON) -> None:
 
 def drop_disabled(new: JSON, old: JSON | None, server: Server) -> None:
     """Drop the node resources in a status if their feature gate is off, unless the pod has some."""
-    field = "nodeAllocatableResourceClaimStatuses"
-    if not server.has("DRANodeAllocatableResources") and not (old and old["status"].get(field)):
-        new.get("status", {}).pop(field, None)
+    if server.has("DRANodeAllocatableResources"):
+        return
+    for field in _NODE_RESOURCES:
+        if not (old and old["status"].get(field)):
+            new.get("status", {}).pop(field, None)
 
 
 def problems(new: JSON, old: JSON | None, server: Server) -> Iterator[Problem]:

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from dra_core.schema import behaviours
 from dra_core.schema.servers import Server
 from dra_core.validation import gates
 from dra_core.validation.problems import Path, invalid
@@ -148,9 +149,9 @@ class Registry:
             return record
         if _completes_deletion(resource, new, old):
             # The update itself is never stored: watches get the previous object.
-            response = self.store.preview(resource.group_resource, new)
-            self.remove(resource.group_resource, old, dry_run=options.dry_run)
-            return response
+            removed = self.remove(resource.group_resource, old, dry_run=options.dry_run)
+            new["metadata"] |= self.version_of_removal(removed)
+            return self.store.preview(resource.group_resource, new)
         return self.write(resource.group_resource, new, dry_run=options.dry_run)
 
     def normalize(self, target: Target, obj: JSON, options: WriteOptions) -> JSON:
@@ -231,6 +232,12 @@ class Registry:
     def remove(self, resource: GroupResource, obj: JSON, *, dry_run: bool = False) -> Record:
         """Remove an object without any checks."""
         return (self.store.preview if dry_run else self.store.delete)(resource, obj)
+
+    def version_of_removal(self, removed: Record) -> JSON:
+        """Returns the metadata that tells a client when its request has removed an object."""
+        if not behaviours.REMOVAL_RETURNS_ITS_VERSION.applies_to(self._server.minor):
+            return {}
+        return {"resourceVersion": removed.decode()["metadata"]["resourceVersion"]}
 
     def _check_namespace(self, target: Target, name: str) -> None:
         namespace = self.store.get(NAMESPACES, ("", target.namespace))

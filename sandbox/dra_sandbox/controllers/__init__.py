@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+from dra_core.schema.servers import DEFAULT_MINOR
 from dra_sandbox import discovery
 from dra_sandbox.client import AsyncApiClient, Informers
 from dra_sandbox.controllers.claim_templates import ClaimTemplates
@@ -20,7 +21,7 @@ from dra_sandbox.controllers.unsupported import Unsupported
 __all__ = ["run"]
 
 
-async def run(api: AsyncApiClient, *, evict: bool = False) -> None:
+async def run(api: AsyncApiClient, *, evict: bool = False, minor: int = DEFAULT_MINOR) -> None:
     """Run until cancelled. With ``evict``, also delete the pods of tainted devices."""
     informers = Informers(api)
     controllers = [
@@ -40,7 +41,7 @@ async def run(api: AsyncApiClient, *, evict: bool = False) -> None:
         found = await discovery.wait_for_resources(api)
         served = (item.path for item in found if item.name == "devicetaintrules")
         rules = next(served, "/apis/resource.k8s.io/v1/devicetaintrules")
-        controllers.append(DeviceTaints(api, informers, rules).run)
+        controllers.append(DeviceTaints(api, informers, rules, minor).run)
     async with asyncio.TaskGroup() as group:
         group.create_task(informers.run())
         group.create_task(GarbageCollector(api).run())

@@ -17,6 +17,7 @@ from dra_core.model.devices import DeviceId
 from dra_core.model.reduced import SliceTaints
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.pools import taints
+from dra_core.schema import behaviours
 from dra_core.wire import reduced
 from dra_sandbox.client import (
     JSON,
@@ -31,7 +32,6 @@ from dra_sandbox.events import record_event
 from dra_sandbox.objects import CLAIMS, PODS
 from dra_sandbox.reconciling import Reconciler
 
-_SEMANTICS: Final = taints.TolerationSemantics(empty_effect=False)
 _CONDITION: Final = "EvictionInProgress"
 _DISRUPTED: Final = {
     "type": "DisruptionTarget",
@@ -44,8 +44,10 @@ _DISRUPTED: Final = {
 class DeviceTaints:
     """``rules`` is the URL path of DeviceTaintRules."""
 
-    def __init__(self, api: AsyncApiClient, informers: Informers, rules: str) -> None:
+    def __init__(self, api: AsyncApiClient, informers: Informers, rules: str, minor: int) -> None:
         self._api = api
+        empty_effect = behaviours.EMPTY_EFFECT_TOLERATES_EVICTION.applies_to(minor)
+        self._semantics = taints.TolerationSemantics(empty_effect=empty_effect)
         self._reconciler = Reconciler("device taints", self._reconcile, workers=1)
         self.run = self._reconciler.run
         self._pods = informers.get(PODS, self._changed)
@@ -81,11 +83,12 @@ class DeviceTaints:
 
     def _decisions(self, time: datetime) -> Iterator[tuple[JSON, eviction.EvictionDecision]]:
         taints_of = self._taints(time)
+        semantics = self._semantics
         claims = [reduced.claim(claim) for claim in self._claims.objects.values()]
-        tainted = [claim for claim in claims if eviction.causes(claim, taints_of, _SEMANTICS)]
+        tainted = [claim for claim in claims if eviction.causes(claim, taints_of, semantics)]
         for item in self._pods.objects.values() if tainted else ():
             pod = reduced.pod(item)
-            found = [d for c in tainted for d in eviction.decide(c, [pod], taints_of, _SEMANTICS)]
+            found = [d for c in tainted for d in eviction.decide(c, [pod], taints_of, semantics)]
             yield item, eviction.combine(pod, found)
 
     def _taints(self, time: datetime) -> eviction.TaintsOf:

@@ -153,14 +153,14 @@ def _state(item: Any) -> tuple[str, str]:
     return health.STATES.get(item.health, "Unknown"), item.message
 
 
-def register(registry: Path) -> Plugin | None:
+def register(registry: Path, minor: int) -> Plugin | None:
     """Registers the first driver that answers. Raises DraError if a kubelet would refuse it."""
     messages = pluginregistration_v1_pb2
     for path in sorted(plugins.sockets(registry)):
         with contextlib.suppress(grpc.RpcError), _channel(str(path)) as channel:
             stub: Any = pluginregistration_v1_pb2_grpc.RegistrationStub(channel)
             info = stub.GetInfo(messages.InfoRequest(), timeout=_REGISTRATION_TIMEOUT)
-            problem = plugins.unsupported(info)
+            problem = plugins.unsupported(info, minor)
             status = messages.RegistrationStatus(plugin_registered=not problem, error=problem)
             stub.NotifyRegistrationStatus(status, timeout=_REGISTRATION_TIMEOUT)
             if problem:

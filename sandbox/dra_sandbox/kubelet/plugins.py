@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,7 +14,9 @@ import grpc
 import grpc.aio
 import structlog
 
-from dra_core.errors import PreparationFailed
+from dra_core import names
+from dra_core.errors import InvalidValue, PreparationFailed
+from dra_core.schema import behaviours
 from dra_protos import (
     dra_v1_pb2,
     dra_v1_pb2_grpc,
@@ -29,6 +32,8 @@ _log = structlog.get_logger(__name__)
 
 #: Seconds between scans of ``registry``; timeouts of calls for a registration and for a claim.
 _SCAN_INTERVAL, _REGISTRATION_TIMEOUT, _CLAIM_TIMEOUT = 0.1, 5.0, 45.0
+#: An absolute path that stays the same when it is read as a URL.
+_PLAIN_PATH: Final = re.compile(r"/(?!/)[^%?#\x00-\x1f\x7f]*")
 #: Supported services of drivers, newest first. Their messages have the same fields.
 SERVICES: Final[Mapping[str, tuple[Any, Any]]] = {
     "v1.DRAPlugin": (dra_v1_pb2, dra_v1_pb2_grpc.DRAPluginStub),
@@ -67,8 +72,9 @@ class Plugins:
     """
 
     def __init__(
-        self, registry: Path, changed: Callable[[str, bool], None], health: HealthCache
+        self, registry: Path, changed: Callable[[str, bool], None], health: HealthCache, minor: int
     ) -> None:
+        self._minor = minor
         self._health = health
         self._registry = registry
         self._changed = changed
@@ -121,7 +127,7 @@ class Plugins:
             try:
                 info = await stub.GetInfo(messages.InfoRequest(), timeout=_REGISTRATION_TIMEOUT)
                 version = next((v for v in SERVICES if v in info.supported_versions), None)
-                problem = unsupported(info)
+                problem = unsupported(info, self._minor)
                 status = messages.RegistrationStatus(plugin_registered=not problem, error=problem)
                 await stub.NotifyRegistrationStatus(status, timeout=_REGISTRATION_TIMEOUT)
             except grpc.aio.AioRpcError as error:
@@ -131,11 +137,7 @@ class Plugins:
                 return
         if version is None or problem:
             self._unsupported[path] = identity
-            _log.warning(
-                "plugin not registered: unsupported type or version",
-                socket=str(path),
-                error=problem,
-            )
+            _log.warning("plugin not registered", socket=str(path), error=problem)
             return
         generated, stub_type = SERVICES[version]
         service = grpc.aio.insecure_channel(f"unix:{info.endpoint or path}")
@@ -206,12 +208,25 @@ class Plugins:
         return responses[uid]
 
 
-def unsupported(info: Any) -> str:
+def unsupported(info: Any, minor: int) -> str:
     """Returns why a plugin with this PluginInfo is not registered, or ""."""
     if info.type != "DRAPlugin":
         return f"plugins of type {info.type!r} are not supported, only DRAPlugin"
     if SERVICES.keys().isdisjoint(info.supported_versions):
         return f"unsupported DRAPlugin versions: {list(info.supported_versions)}"
+    if behaviours.KUBELET_CHECKS_REGISTRATION.applies_to(minor):
+        return _invalid_name_or_endpoint(info.name, info.endpoint)
+    return ""
+
+
+def _invalid_name_or_endpoint(name: str, endpoint: str) -> str:
+    try:
+        names.check_driver_name(name.lower())
+        names.check_socket_path("endpoint", endpoint)
+    except InvalidValue as error:
+        return str(error)
+    if endpoint and not _PLAIN_PATH.fullmatch(endpoint):
+        return f"endpoint {endpoint!r} must be an absolute path, without unix:, %, ? or #"
     return ""
 
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Mapping, Sequence
+from operator import itemgetter
 from pathlib import Path
 from typing import Final
 
 import structlog
 
 from dra_core.errors import ApiConflict, ApiError, ApiNotFound, DraError
+from dra_core.schema import behaviours
 from dra_core.wire.pods import has_ended, is_deleting
 from dra_sandbox import containers
 from dra_sandbox.client import (
@@ -55,8 +57,10 @@ class Pods:
         health: HealthCache,
         *,
         folder: Path,
+        minor: int,
         check_paths: bool = False,
     ) -> None:
+        self._sorts_health = behaviours.KUBELET_SORTS_HEALTH.applies_to(minor)
         self._check_paths = check_paths
         self._folder = folder
         self._health = health
@@ -147,7 +151,7 @@ class Pods:
         await self._set_status(pod, {"phase": status["phase"]})
 
     def _health_of(self, container: JSON, devices: Devices) -> list[JSON]:
-        found = []
+        found: list[JSON] = []
         for claim in (container.get("resources") or {}).get("claims") or []:
             name, request = claim["name"], claim.get("request")
             resources = {
@@ -159,6 +163,10 @@ class Pods:
             if resources:
                 called = f"claim:{name}/{request}" if request else f"claim:{name}"
                 found.append({"name": called, "resources": [*reversed(resources.values())]})
+        if self._sorts_health:
+            found.sort(key=itemgetter("name"))
+            for status in found:
+                status["resources"].sort(key=itemgetter("resourceID"))
         return found
 
     async def _set_status(self, pod: JSON, status: JSON) -> None:

@@ -13,6 +13,7 @@ from dra_core.allocation.allocator import gates
 from dra_core.allocation.placement.node_resources import (
     replaces_requests,
     status_for,
+    uses_of,
     with_statuses,
 )
 from dra_core.allocation.reasons import Unschedulable
@@ -170,10 +171,10 @@ class Scheduler:
     def _is_cpu(self, claim: JSON) -> bool:
         """Returns whether the claim's devices count as cpu or memory of one pod."""
         devices = self._cluster.devices
-        found = (devices.find(result.device_id) for result in claim_from_json(claim).results or ())
-        return gates.NODE_ALLOCATABLE not in devices.gates_off and any(
-            device and replaces_requests(device) for device in found
-        )
+        if gates.NODE_ALLOCATABLE in devices.gates_off:
+            return False
+        uses = uses_of(claim_from_json(claim), devices)
+        return any(replaces_requests(use.published) for use in uses)
 
     async def _handle_unschedulable(self, pod: JSON, reason: str, claims: list[JSON]) -> None:
         """Mark the pod as unschedulable, and deallocate the claims that no other pod uses.

@@ -19,7 +19,7 @@ from testcluster.polling import wait_for
 pytestmark = pytest.mark.control_plane
 
 
-@pytest.fixture(scope="module", params=["1.37.2", on_version("1.36.3")])
+@pytest.fixture(scope="module", params=["1.37.2", on_version("1.36.3"), on_version("1.38.0")])
 def cluster(pytestconfig: pytest.Config, request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """etcd and kube-apiserver with the scheduler and the controllers of the sandbox."""
     without = ("kube-scheduler", "kube-controller-manager")

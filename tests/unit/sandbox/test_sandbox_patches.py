@@ -17,7 +17,7 @@ JSON = dict[str, Any]
 CONFIG_MAP, POD = ("", "v1", "ConfigMap"), ("", "v1", "Pod")
 
 
-@pytest.fixture(scope="module", params=[37, 36])
+@pytest.fixture(scope="module", params=[38, 37, 36])
 def types(request: pytest.FixtureRequest) -> Types:
     return Types(request.param)
 

@@ -1,6 +1,7 @@
 """Where the scheduler of Kubernetes 1.38 decides otherwise than that of 1.37.
 
-Each case has the outcome for both versions. ``dra`` and the real control planes must arrive at it.
+Each case has the outcome for both versions. ``dra``, the sandbox and the real control planes must
+arrive at it.
 """
 
 from __future__ import annotations
@@ -17,7 +18,9 @@ from dra_testing.differential.scheduler_cases import (
     Case,
     create,
     files,
+    outcome_of,
     path_of,
+    sandbox_control_plane,
     scheduled,
 )
 from dra_testing.objects import builders
@@ -369,6 +372,19 @@ def test_a_negative_counter_from_before_the_upgrade_makes_the_pool_invalid(tmp_p
     assert "invalid resource pools" in allocate(case, "1.38")["error"]
     explained = dra("explain", "negative/new", *files(tmp_path, case, "1.38")).out
     assert "consumes a negative amount" in explained
+
+
+#: The sandbox enforces no quota, and gives nodes no scores for their resources.
+NOT_IN_THE_SANDBOX = {"quota-for-requests", "quota-for-limits", "scores-count-the-devices"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", VERSIONS)
+def test_the_sandbox(version):
+    wanted = {n: outcome for n, outcome in expected(version).items() if n not in NOT_IN_THE_SANDBOX}
+    with sandbox_control_plane(version) as cluster:
+        ours = {name: outcome_of(cluster, CASES[name][0]) for name in wanted}
+    assert ours == wanted
 
 
 @pytest.mark.parametrize("version", REAL)

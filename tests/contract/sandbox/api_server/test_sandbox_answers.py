@@ -1,4 +1,4 @@
-"""The sandbox's API server responds to random requests like kube-apiserver 1.37.2 and 1.36.3.
+"""The sandbox's API server responds to random requests like kube-apiserver 1.36 to 1.38.
 
 A failure prints the seed; set it as ``DRAGOMAN_SEED`` to repeat the run.
 ``dra_testing/differential/api_pair.py`` lists known differences.
@@ -47,7 +47,7 @@ _FLAGS: Final = {"kube-apiserver": ("--disable-admission-plugins=TaintNodesByCon
 Servers = tuple[int, Server, Server]
 
 
-@pytest.fixture(scope="module", params=["1.37.2", on_version("1.36.3")])
+@pytest.fixture(scope="module", params=["1.37.2", on_version("1.36.3"), on_version("1.38.0")])
 def servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
     """A minor version, a real API server, and that of the sandbox."""
     options = Options(
@@ -149,7 +149,8 @@ def test_an_allowed_difference_still_exists(servers: Servers, allowed: Allowed) 
         return
     pair = Pair(real, ours, Resource(path, Maker.claim))
     try:
-        assert [bool(pair.send(request)) for request in allowed.requests][-1]
+        differences = [pair.send(request) for request in allowed.requests]
+        assert bool(differences[-1]) == (allowed.until is None or minor < allowed.until)
     finally:
         pair.reset()
 

@@ -292,8 +292,10 @@ def test_wrong_arguments_are_named(arguments, error):
         ),
     ],
 )
-def test_our_profiles_pass(profile, flags):
+@pytest.mark.parametrize("version", ["1.37", "1.38"])
+def test_our_profiles_pass(profile, flags, version):
     gates = "--feature-gates=DRANodeAllocatableResources=true"
+    flags = [*flags, f"--kubernetes-version={version}"]
     done, found = conformance(gates, *flags, "--", *DRIVER, BOOT_ID, "--profile", *profile)
     assert (done.status, found["reboot"]) == (0, "passed"), found
 

@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from dra_core.schema.servers import Server
 from dra_sandbox import controllers, scheduler
 from dra_sandbox.client import AsyncApiClient
 from dra_testing.api.namespace import RESOURCES, ApiNamespace, Call
@@ -20,15 +21,21 @@ BINDING_TIMEOUT = 5.0
 
 
 @contextlib.contextmanager
-def running(connect: Callable[[], AsyncApiClient]) -> Iterator[None]:
+def running(
+    connect: Callable[[], AsyncApiClient],
+    server: Server | None = None,
+    *,
+    with_controllers: bool = True,
+) -> Iterator[None]:
     """Run scheduler and controllers in a new thread, which calls ``connect``."""
     selector = selectors.DefaultSelector()
     loop = asyncio.SelectorEventLoop(selector)
 
     async def run() -> None:
         async with connect() as api, asyncio.TaskGroup() as group:
-            group.create_task(controllers.run(api))
-            group.create_task(scheduler.run(api, binding_timeout=BINDING_TIMEOUT))
+            if with_controllers:
+                group.create_task(controllers.run(api))
+            group.create_task(scheduler.run(api, server, binding_timeout=BINDING_TIMEOUT))
 
     main = loop.create_task(run())
     thread = threading.Thread(target=_run, args=(loop, main, selector), name="sandbox parts")

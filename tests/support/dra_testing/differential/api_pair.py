@@ -73,7 +73,8 @@ class Server:
             details = value.get("details") or {}
             causes = {(c.get("reason"), c.get("field")) for c in details.get("causes", ())}
             return {"code": value.get("code"), "reason": value.get("reason"),
-                    "causes": sorted(causes, key=str)}  # fmt: skip
+                    "causes": sorted(causes, key=str),
+                    "metadata": self.plain(value.get("metadata"))}  # fmt: skip
         if "items" in value and "metadata" in value:  # the version of a list is that of the server
             value = {**value, "metadata": {**value["metadata"], "resourceVersion": "(any)"}}
         return {key: self._plain_field(key, item) for key, item in value.items()}
@@ -186,6 +187,8 @@ class Allowed:
 
     reason: str
     requests: tuple[Request, ...]
+    #: The first minor version of Kubernetes that agrees with the sandbox, if there is one.
+    until: int | None = None
 
 
 _CLAIMS: Final = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
@@ -246,5 +249,6 @@ ALLOWED: Final = (
                 "PATCH", f"{_CLAIMS}/one", body={"metadata": {"labels": {"a": "b"}}}, patch="merge"
             ),
         ),
+        until=38,
     ),
 )

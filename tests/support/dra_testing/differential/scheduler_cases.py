@@ -1,8 +1,16 @@
 """Small cases that ``dra`` decides from files, and a real control plane side by side."""
 
+import contextlib
+from types import SimpleNamespace
+
+from dra_core.schema.servers import server
 from dra_core.wire.pods import condition_of
+from dra_sandbox.client import AsyncApiClient
+from dra_testing.api import scheduling_harness
+from dra_testing.api.embedded_api import serve
 from dra_testing.objects.builders import device_class, request, resource
 from dra_testing.programs.command_line import write
+from testcluster.polling import wait_for
 
 FEATURES = ["DRAExtraNodeAllocatableResources", "DRANodeAllocatableResources"]
 PENDING = "pending"
@@ -103,6 +111,20 @@ def path_of(item):
     return f"{root}/{plural}"
 
 
+@contextlib.contextmanager
+def sandbox_control_plane(version):
+    """The sandbox's API server and scheduler, with the feature gates that the cases need."""
+    gates = ["DRANodeAllocatableResources", "DRADeviceCompatibilityGroups"]
+    imitated = server(version, dict.fromkeys(gates, True))
+    with (
+        serve(imitated.minor, **imitated.gates) as api,
+        scheduling_harness.running(
+            lambda: AsyncApiClient(api.url), imitated, with_controllers=False
+        ),
+    ):
+        yield SimpleNamespace(api=api.ok)
+
+
 def create(cluster, case):
     """Slices are created first, since admission refuses some for a node that lacks a feature."""
     for item in case.objects:
@@ -131,3 +153,10 @@ def scheduled(cluster, case):
     if condition.get("reason") == "Unschedulable" or is_refused_binding:
         return PENDING
     return message or None
+
+
+def outcome_of(cluster, case):
+    """Creates the case and its pod in a cluster without controllers."""
+    create(cluster, case)
+    cluster.api("POST", path_of(case.pod), case.pod)
+    return wait_for(f"{case.name} is decided", lambda: scheduled(cluster, case), interval=0.01)

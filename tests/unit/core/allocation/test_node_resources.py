@@ -152,7 +152,7 @@ def test_admin_access_needs_no_cpu_from_138_on(minor, amount):
 
 def test_138_finds_a_capacity_whose_name_the_allocation_has_qualified():
     qualified = claim("a", result("cores", consumedCapacity={f"{GPU}/cores": "4"}))
-    (status,) = attempt(pod(), qualified, minor=38).statuses
+    status = attempt(pod(), qualified, minor=38).statuses[0]
     assert status["requests"] == {"cpu": "2"}
 
 
@@ -185,7 +185,7 @@ OVERHEADS = {
     "an init container that raises only the peak of the limits": (
         [container("x", requests={"cpu": "2"}, limits={"cpu": "2"})],
         [container("init", "a", requests={"cpu": "1"}, limits={"cpu": "4"})],
-        None,
+        "0",
         "1",
     ),
 }
@@ -198,16 +198,16 @@ def test_138_adds_the_overhead_of_containers_as_it_adds_their_requests(case):
     if init_containers:
         subject["spec"]["initContainers"] = init_containers
     claims = claim("a", result("per-container")), claim("b", result("plain"))
-    (status,) = attempt(subject, *claims, minor=38).statuses
-    assert status["requests"].get("cpu") == request
+    status = attempt(subject, *claims, minor=38).statuses[0]
+    assert status["requests"] == {"cpu": request}
     assert status["limits"] == {"cpu": limit}
 
 
 def test_138_counts_the_other_needs_of_a_device_once_for_all_containers():
     subject = pod(container("x", "a"), container("y", "a"))
-    (status,) = attempt(subject, claim("a", result("mixed")), minor=38).statuses
-    total = {"cpu": "2", "memory": str(2**30)}
-    assert status == {"requests": total, "limits": total}
+    status = attempt(subject, claim("a", result("mixed")), minor=38).statuses[0]
+    total = {"cpu": "2", "memory": "1Gi"}
+    assert status == {"containerName": "", "requests": total, "limits": total}
 
 
 def test_138_has_no_status_for_the_overhead_of_a_device_that_no_container_uses():
@@ -224,7 +224,8 @@ def test_138_finds_the_containers_of_an_extended_resource_in_the_status_of_the_p
     extended = {"resourceClaimName": "generated", "requestMappings": mappings}
     containers = [container(name, limits={RESOURCE: "1"}) for name in requests]
     subject = pod(*containers, claims=(), status={"extendedResourceClaimStatus": extended})
-    (status,) = attempt(subject, claim("generated", result("per-container")), minor=38).statuses
+    status, own = attempt(subject, claim("generated", result("per-container")), minor=38).statuses
+    assert own["containerName"] == "x"
     assert status["requests"] == {"cpu": "1"}
 
 
