@@ -20,7 +20,7 @@ from dra_core.allocation.reasons import AllocatorFailed
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import DraError, InvalidValue, listed
 from dra_core.model.claims import Claim
-from dra_core.schema.servers import Server
+from dra_core.schema.servers import Server, nearest
 from dra_core.wire import API_VERSION, JSON, claim_from_json, model_codecs, to_v1
 from dra_service.manifests.lines import Place
 
@@ -52,7 +52,7 @@ def run(name: str, server: Server, *, is_version_given: bool) -> int:
             minor = server.minor
             if not is_version_given:
                 objects = _list_field(request, "objects", dict, "objects")
-                minor = servers.minor_of_files(objects, notice_once)
+                minor = nearest(servers.minor_of_files(objects, notice_once))
             with cluster.valid("the objects", functools.partial(_documents, request, name, number)):
                 allocated = allocations(request, Server(minor, {**server.gates, **request_gates}))
             for entry, allocation in zip(result["claims"], allocated, strict=False):

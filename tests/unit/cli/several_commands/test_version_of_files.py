@@ -110,6 +110,26 @@ def test_an_unknown_version_gets_no_notice_beside_the_flag(tmp_path, command):
     assert "1.45" not in dra(command, "-f", path, "--kubernetes-version=1.37").err
 
 
+FIELDS = {
+    "a field of 1.38 on 1.37": ("1.37", {"podNetwork": "Host"}, "podNetwork: unknown field"),
+    "a field of 1.38 on 1.38": ("1.38", {"podNetwork": "Host"}, ""),
+    "no field of 1.38": ("1.38", {"gpus": 1}, "gpus: unknown field"),
+    "perhaps a field of a later version": ("1.39", {"gpus": 1}, ""),
+}
+
+
+@pytest.mark.parametrize("by_flag", [False, True])
+@pytest.mark.parametrize(("version", "field", "error"), FIELDS.values(), ids=FIELDS)
+def test_the_fields_of_a_pod_are_those_of_the_version(tmp_path, version, field, error, by_flag):
+    objects = nodes(kubelet("v1.37.2" if by_flag else f"v{version}.0"))
+    new = workload()
+    new["spec"]["template"]["spec"] |= field
+    flags = [f"--kubernetes-version={version}"] if by_flag else []
+    answer = dra("simulate", "-f", write(tmp_path / "all", *objects, template(), new), *flags)
+    assert error in answer.out
+    assert answer.status == (1 if error else 0)
+
+
 def test_each_line_of_a_batch_follows_its_node():
     def line(version):
         objects = [*nodes(kubelet(version)), builders.claim("c", QUALIFIED)]
