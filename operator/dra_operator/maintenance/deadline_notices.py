@@ -60,7 +60,7 @@ class DeadlineNotices:
             blocked = self._about_budgets(seen, deadline, refusal_of)
             return self._tell(blocked, still_drained=seen.pods)
         text = drain_deadlines.notice(self._name, deadline, maintenance.reason)
-        return self._tell({pod: text for group in seen.groups for pod in group.running})
+        return self._tell({pod: text for group in seen.own_groups for pod in group.running})
 
     def _about_budgets(
         self, seen: Observed, deadline: datetime, refusal_of: Callable[[Group], str]

@@ -142,9 +142,10 @@ def _print_progress(
 def _describe(maintenances: Sequence[Maintenance], parts: Parts, verb: str) -> list[str]:
     """Returns the lines for the statuses. ``Done`` appears only once all parts are done."""
     statuses = [item.status for item in maintenances]
-    lines = [f"{s['phase']}: {s['message']}" for s in statuses if s["phase"] != Phase.DONE.value]
+    # Until names shift, a supplement of followers has the same devices and pods as its drain.
+    distinct = [item for item in maintenances if not added_devices.has_only_followers(item)]
+    lines = _unfinished(distinct) or _unfinished(maintenances)
     if not lines:
-        distinct = (item for item in maintenances if not added_devices.has_only_followers(item))
         devices = counted(sum(item.status["devices"] for item in distinct), "device")
         lines = [f"{Phase.DONE.value}: {devices} {verb}"]
     # The status of one part does not know the partitions that another part drains.
@@ -152,6 +153,11 @@ def _describe(maintenances: Sequence[Maintenance], parts: Parts, verb: str) -> l
     untrue = {f"{PARTITIONS_LEFT} {item.driver}/{item.pool}/{item.device}" for item in named}
     details = dict.fromkeys(text for status in statuses for text in status["details"])
     return lines + [f"  {text}" for text in details if text not in untrue]
+
+
+def _unfinished(maintenances: Sequence[Maintenance]) -> list[str]:
+    statuses = (item.status for item in maintenances)
+    return [f"{s['phase']}: {s['message']}" for s in statuses if s["phase"] != Phase.DONE.value]
 
 
 def _deletions(maintenances: Sequence[Maintenance]) -> list[str]:

@@ -184,8 +184,19 @@ def test_a_repeated_command_changes_nothing_before_or_after_a_shift(migs, words)
     stored = migs.specs()
     migs.run(f"cordon {words}")
     boot(migs, "B", "C")
-    assert migs.run(f"cordon {words}").err == ""
+    assert "n1/gpu-1-mig-0 is another device now" in migs.run(f"cordon {words}").err
     assert migs.specs() == stored
+
+
+def test_a_repeated_cordon_tells_how_to_follow_the_instance_that_has_its_name_now(migs):
+    migs.run("cordon gpu-1-mig-0")
+    assert migs.run("cordon gpu-1-mig-0").err == ""
+    boot(migs, "B", "C")
+    advice = migs.run("cordon gpu-1-mig-0").err.partition("run: dra ")[2]
+    assert advice.strip() == "cordon MIG-C0"
+    migs.run(advice)
+    boot(migs, "A", "D", "B", "C")
+    assert taken(migs) == {"gpu-1-mig-0", "gpu-2-mig-0", "gpu-3-mig-0"}
 
 
 def test_one_uuid_of_a_larger_cordon_does_not_stand_for_its_old_name(migs):
