@@ -41,13 +41,14 @@ def own_claim(*requests):
     return stored(builders.claim("p-x", *requests, namespace="ml", **metadata))
 
 
-def with_claim(name, message, count=1, namespace="ml", status=None):
+def with_claim(name, message, *, count=1, namespace="ml", status=None, labels=None, **spec):
     """Returns a waiting pod, and the claim that it names."""
     claim = f"{name}-gpu-x"
-    spec = pod_spec(resourceClaims=[{"name": "gpu", "resourceClaimName": claim}])
+    spec = pod_spec(resourceClaims=[{"name": "gpu", "resourceClaimName": claim}], **spec)
     waiting = pod(name, spec, conditions=denials.unscheduled(message))
     named = stored(builders.claim(claim, builders.request("gpu", count=count)))
     named["status"] = status or {}
+    named["metadata"]["labels"] = labels or {}
     return [with_metadata(item, namespace=namespace) for item in (waiting, named)]
 
 
@@ -121,6 +122,14 @@ NOT_DENIED = {
     "the update of another team's equal claim is denied": [
         *with_claim("p", denials.NO_DEVICES),
         *denied_update("q", namespace="web"),
+    ],
+    "the update of a claim without its label is denied": [
+        *with_claim("p", denials.NO_DEVICES, labels={"cost": "ml"}),
+        *denied_update("q"),
+    ],
+    "the update is denied for a pod that can use other nodes": [
+        *with_claim("p", denials.NO_DEVICES, nodeSelector={"kubernetes.io/hostname": "n1"}),
+        *denied_update("q"),
     ],
     "the update of a larger claim is denied": [
         *with_claim("p", denials.NO_DEVICES),
