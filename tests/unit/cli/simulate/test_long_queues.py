@@ -53,6 +53,14 @@ def for_cpu(name):
     return [pod(name, pod_spec(resources={"requests": {"cpu": "64"}}, resourceClaims=[]))]
 
 
+def for_other_nodes(name):
+    """Its rule concerns all pods, and differs from that of each other waiting pod."""
+    spread = {"labelSelector": {"matchLabels": {"job": name}}, "topologyKey": HOST}
+    spread |= {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
+    spec = {"nodeSelector": {"pool": "other"}, "topologySpreadConstraints": [spread]}
+    return [from_template(name, **spec), template(request("gpu"), name=name)]
+
+
 def for_quota(name):
     """A device is free for it at each step. The quota does not concern the updated workload."""
     other = "other.example.com"
@@ -95,7 +103,7 @@ def update(queue, replicas):
     return play
 
 
-REASONS = (for_devices, for_devices_in_its_own_size, for_cpu, for_quota, denied)
+REASONS = (for_devices, for_devices_in_its_own_size, for_cpu, for_other_nodes, for_quota, denied)
 
 
 @pytest.mark.slow(keep=1)
