@@ -1,5 +1,7 @@
 """The log tells if the publisher removes or replaces a slice that another program wrote."""
 
+import copy
+
 import pytest
 import structlog
 
@@ -27,6 +29,7 @@ def publish_as_another_program(harness, published):
 def warnings_of(harness, *pools):
     with structlog.testing.capture_logs() as lines:
         harness.publish(*pools)
+        harness.relist()
         harness.run_for(60)
     return [(line["event"], line["pool"]) for line in lines if line["log_level"] == "warning"]
 
@@ -48,3 +51,13 @@ def test_deleting_an_own_slice_is_no_warning(harness):
     harness.start()
     assert warnings_of(harness, shared("new", "b")) == []
     assert [item["spec"]["pool"]["name"] for item in harness.api.items.values()] == ["new"]
+
+
+def test_a_program_that_keeps_writing_does_not_flood_the_log(harness):
+    publish_as_another_program(harness, shared("theirs", "a"))
+    theirs = copy.deepcopy(harness.api.items)
+    lines = []
+    for number in range(20):
+        harness.api.items |= copy.deepcopy(theirs)
+        lines += warnings_of(harness, shared("ours", f"b{number}"))
+    assert lines == [("slice of another program deleted", "theirs")] * 5
