@@ -70,12 +70,14 @@ class Endpoints:
         record = self._registry.create(self._stored(target), obj, options)
         if target.resource.group_resource in WITHOUT_CONTROLLER:
             request.warnings.append(no_pods_warning(target.resource.kind))
+        request.warnings.extend(self._registry.warnings(target, record))
         return Response(201, self.view(target, request).encode_one(record))
 
     def _update(
         self, target: Target, change: UpdateFunction, request: Request, options: WriteOptions
     ) -> Response:
         record = self._registry.update(self._stored(target), change, options)
+        request.warnings.extend(self._registry.warnings(target, record))
         return Response(200, self.view(target, request).encode_one(record))
 
     def _stored(self, target: Target) -> Target:

@@ -233,6 +233,16 @@ class Registry:
         """Remove an object without any checks."""
         return (self.store.preview if dry_run else self.store.delete)(resource, obj)
 
+    def warnings(self, target: Target, written: Record) -> list[str]:
+        """Returns what a client is told about an object that it has written."""
+        if target.resource.kind != "DeviceTaintRule" or target.subresource:
+            return []
+        if not behaviours.WARNS_OF_EMPTY_SELECTOR.applies_to(self._server.minor):
+            return []
+        if written.decode()["spec"].get("deviceSelector") != {}:
+            return []
+        return ["spec.deviceSelector: an empty selector taints all devices; say so with all: true"]
+
     def version_of_removal(self, removed: Record) -> JSON:
         """Returns the metadata that tells a client when its request has removed an object."""
         if not behaviours.REMOVAL_RETURNS_ITS_VERSION.applies_to(self._server.minor):

@@ -50,6 +50,15 @@ STATUSES = {
             entry("a", memory("64Mi"), memory("1088Mi")),
         ],
     ),
+    "two-kinds-of-suffix": (
+        [{"memory": {"overhead": {"perPod": "1G", "perContainer": "64Mi"}}}],
+        [],
+        [container("a", WHOLE)],
+        [
+            entry("", memory("1067108864"), memory("1067108864")),
+            entry("a", memory("64Mi"), memory("1067108864")),
+        ],
+    ),
     "a-request-each": (
         [HALF_A_CPU, BUFFERS],
         [],

@@ -77,6 +77,18 @@ def test_from_138_on_a_removal_returns_its_resource_version(minor, has_new_versi
     assert (after["resourceVersion"] != before["resourceVersion"]) == has_new_version
 
 
+@pytest.mark.parametrize(
+    ("minor", "selector", "warns"), [(37, {}, False), (38, {}, True), (38, {"all": True}, False)]
+)
+def test_138_warns_of_a_rule_with_an_empty_selector(minor, selector, warns):
+    rule = builders.taint_rule("r", {}, {"key": "broken", "effect": "NoSchedule"})
+    rule["spec"]["deviceSelector"] = selector
+    with serve(minor) as api:
+        reply = api.call("POST", "/apis/resource.k8s.io/v1/devicetaintrules", rule)
+    assert reply.code == 201
+    assert ("all: true" in reply.headers.get("Warning", "")) == warns
+
+
 REGISTRATIONS = {
     "plain": ("GPU.example.com", "/plugins/dra.sock", ""),
     "the socket of the registration": ("gpu.example.com", "", ""),
