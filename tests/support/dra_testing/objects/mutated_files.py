@@ -34,7 +34,7 @@ def places(value: Any, path: tuple[str | int, ...] = ()) -> Iterator[Place]:
 
 def with_nulls(item: Any, chance: random.Random | None = None) -> Any:
     """Returns the object with null in each field that it lacks, or by ``chance`` in a tenth."""
-    types = api_types._recorded_types()
+    types = api_types._recorded_types(api_types.MINOR)
     group, _, version = item["apiVersion"].rpartition("/")
 
     def filled(entry: Any, value: Any) -> Any:
