@@ -31,10 +31,10 @@ def write(uuid: str, driver: str, attributes: Iterable[str]) -> str:
 
 def uuid_in(expression: str) -> str:
     """Returns the UUID of an expression that :func:`write` has made, or "" for any other."""
-    found = _EXPRESSION.fullmatch(expression)
-    if not found:
+    match = _EXPRESSION.fullmatch(expression)
+    if not match:
         return ""
     try:
-        return str(json.loads(found[1]))
+        return str(json.loads(match[1]))
     except ValueError:  # an escape that only CEL has
         return ""

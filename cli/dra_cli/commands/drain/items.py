@@ -64,9 +64,9 @@ def _partitions(names: Sequence[str], lookup: NamedDevices) -> dict[str, _Partit
         if lookup.is_device_name(text):
             continue
         followers = lookup.items_with_uuid(text)
-        found = set(lookup.find(text)) if followers else set()
-        if found and not any(item.is_card for item in found):
-            partitions[text] = _Partition(found, followers)
+        name_items = set(lookup.find(text)) if followers else set()
+        if name_items and not any(item.is_card for item in name_items):
+            partitions[text] = _Partition(name_items, followers)
     return partitions
 
 
@@ -87,8 +87,8 @@ def _items_of_partitions(
     shifted = set()
     for drain in repeatable:
         supplements = (item for item in drains if added_devices.is_supplement_of(item, drain.name))
-        given = set(added_devices.given(drain))
-        given_for = defaultdict(set, {item: {item} for item in given})
+        drain_items = set(added_devices.given(drain))
+        given_for = defaultdict(set, {item: {item} for item in drain_items})
         for name, follower in added_devices.followed_names([drain, *supplements]):
             given_for[follower].add(name)
             if lookup.has_shifted(name, follower):
@@ -97,8 +97,8 @@ def _items_of_partitions(
             set().union(*(given_for[item] for item in partition.followers))
             for partition in partitions
         ]
-        if all(earlier) and other_items.union(*earlier) == given:
-            return given
+        if all(earlier) and other_items.union(*earlier) == drain_items:
+            return drain_items
     items: set[Selector] = set()
     for partition in partitions:
         items |= partition.followers if partition.names & shifted else partition.names
@@ -111,9 +111,9 @@ def _items_for(
     items = (item for drain in drains for item in added_devices.given(drain))
     stored = [item for item in items if item.is_card and lookup.driver in ("", item.driver)]
     by_name = stored_followers(names, "", stored)
-    known = dict.fromkeys(n for n in names if _means_stored_card(n, by_name[n], lookup))
-    cards, other_names = stored_cards(list(known), lookup.node, stored)
-    other_names += [name for name in names if name not in known]
+    stored_card_names = dict.fromkeys(n for n in names if _means_stored_card(n, by_name[n], lookup))
+    cards, other_names = stored_cards(list(stored_card_names), lookup.node, stored)
+    other_names += [name for name in names if name not in stored_card_names]
     if cards and not other_names:
         return cards
     by_identity = defaultdict(list)

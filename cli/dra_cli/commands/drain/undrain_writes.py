@@ -89,8 +89,8 @@ def _try_to_remove(
     if stored["metadata"]["uid"] != maintenance.uid:
         raise ApiNotFound(maintenance.name)
     staying, added = added_devices.without(Maintenance.read(stored), items)
-    kept = set(staying)
-    rest = [item for item in stored["spec"]["devices"] if Selector.read(item) in kept]
+    staying_items = set(staying)
+    rest = [item for item in stored["spec"]["devices"] if Selector.read(item) in staying_items]
     if not rest:
         if not dry_run:
             disown_supplements(client, maintenance, items)
